@@ -18,6 +18,8 @@
 // during the handshake. flags bit0 marks a body that is compressed with S2, which only the bulk lane uses. MaxBody also
 // bounds the decompressed body.
 //
+// Since version 8, the checksum leaves out the body on a connection with TLS, which detects damage by itself.
+//
 // # Lanes
 //
 // Each pair of nodes has three connections, called lanes, so that large frames do not delay small ones: control for

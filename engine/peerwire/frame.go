@@ -23,7 +23,10 @@ const CurrentVersion = 5
 
 // NewestVersion returns the highest version that this build supports. It is a function because the value of an exported
 // constant must not change between releases.
-func NewestVersion() uint8 { return 7 }
+func NewestVersion() uint8 { return 8 }
+
+// HeaderSumVersion is the first peer protocol version whose checksums leave out the body on a connection with TLS.
+const HeaderSumVersion = 8
 
 // FeatureVersion is the first peer protocol version whose messages carry feature levels.
 const FeatureVersion = 5
@@ -193,20 +196,34 @@ func PutHeader(b []byte, h *Header) {
 
 // Hasher computes the checksums of one connection's frames in one direction. The zero value is for the handshake.
 type Hasher struct {
-	digest xxhash.Digest
-	seed   uint64
+	digest     xxhash.Digest
+	seed       uint64
+	headerOnly bool
 }
 
 // Seed sets the connection's checksum seed, so that a frame from another connection fails the check.
 func (s *Hasher) Seed(seed uint64) { s.seed = seed }
 
+// SkipBodies makes the checksums cover only the headers, for a connection that detects damage by itself.
+func (s *Hasher) SkipBodies() { s.headerOnly = true }
+
 // Sum returns the checksum of a frame, which covers the header's first 8 bytes and the body. The body may be split
 // between the parameters body and rest.
 func (s *Hasher) Sum(header, body, rest []byte) uint64 {
+	return s.SumPieces(header, body, [][]byte{rest})
+}
+
+// SumPieces is Sum for a body whose rest is in several pieces.
+func (s *Hasher) SumPieces(header, body []byte, rest [][]byte) uint64 {
 	s.digest.ResetWithSeed(s.seed)
 	_, _ = s.digest.Write(header[:checksumOffset]) // never fails
+	if s.headerOnly {
+		return s.digest.Sum64()
+	}
 	_, _ = s.digest.Write(body)
-	_, _ = s.digest.Write(rest)
+	for _, piece := range rest {
+		_, _ = s.digest.Write(piece)
+	}
 	return s.digest.Sum64()
 }
 

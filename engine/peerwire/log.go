@@ -17,6 +17,16 @@ const (
 // Releaser is a reference to shared memory, such as a *wal.Round. Release drops the reference.
 type Releaser interface{ Release() }
 
+// ScatteredPayload is a reference to a payload that lies in several pieces of memory, such as a *wal.Round. Any
+// goroutine may call its methods.
+type ScatteredPayload interface {
+	Releaser
+	// PayloadLen returns the total length of the pieces.
+	PayloadLen() int
+	// AppendPieces appends the pieces to dst, in order. They are valid until Release.
+	AppendPieces(dst [][]byte) [][]byte
+}
+
 // Payload holds the payload of a received frame. The receiver owns it, and calls Release once, from any goroutine.
 type Payload interface {
 	Bytes() []byte

@@ -57,6 +57,9 @@ func (q *sendQueue) writeDirectly() bool {
 		len(q.pendingFrames)+len(q.pendingFlushedAcks) != 1 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 {
 		return false
 	}
+	if len(q.pendingFrames) == 1 && q.pendingFrames[0].scatteredTail != nil {
+		return false // such a round is rarely small
+	}
 	q.writeInProgress = true
 	owner, taken := d.stageOnlyFrame(q)
 	q.mu.Unlock()

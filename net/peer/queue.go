@@ -16,15 +16,22 @@ type outFrame struct {
 	headLen       int
 	bodyTail      []byte            // the rest of the body
 	bodyTailOwner peerwire.Releaser // owner of bodyTail; nil if it needs no release
+	// scatteredTail takes the place of bodyTail if that is in several pieces.
+	scatteredTail peerwire.ScatteredPayload
 }
 
-func (f *outFrame) sizeBytes() int64 { return int64(f.headLen + len(f.bodyTail)) }
+func (f *outFrame) sizeBytes() int64 {
+	if f.scatteredTail != nil {
+		return int64(f.headLen + f.scatteredTail.PayloadLen())
+	}
+	return int64(f.headLen + len(f.bodyTail))
+}
 
 func (f *outFrame) release() {
 	if f.bodyTailOwner != nil {
 		f.bodyTailOwner.Release()
 	}
-	f.bodyTail, f.bodyTailOwner = nil, nil
+	f.bodyTail, f.bodyTailOwner, f.scatteredTail = nil, nil, nil
 }
 
 // kind returns the frame's kind.
@@ -35,6 +42,12 @@ func (f *outFrame) kind() peerwire.Kind { return peerwire.Kind(f.head[2]) }
 func (f *outFrame) setHeaderAndBody(version uint8, k peerwire.Kind, fixed int, rest []byte, owner peerwire.Releaser) {
 	peerwire.PutHeader(f.head[:], &peerwire.Header{Version: version, Kind: k, Len: fixed + len(rest)})
 	f.headLen, f.bodyTail, f.bodyTailOwner = peerwire.HeaderLen+fixed, rest, owner
+}
+
+// setHeaderAndScatteredBody is setHeaderAndBody for a rest in several pieces.
+func (f *outFrame) setHeaderAndScatteredBody(version uint8, k peerwire.Kind, fixed int, rest peerwire.ScatteredPayload) {
+	peerwire.PutHeader(f.head[:], &peerwire.Header{Version: version, Kind: k, Len: fixed + rest.PayloadLen()})
+	f.headLen, f.scatteredTail, f.bodyTailOwner = peerwire.HeaderLen+fixed, rest, rest
 }
 
 // sendQueue holds the outgoing frames of one lane to a peer. Any goroutine may add frames. The session's writer sends

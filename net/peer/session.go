@@ -64,6 +64,10 @@ func newSession(l *link, c *authenticatedConn) *session {
 	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), readBuf: make([]byte, readBufferBytes)}
 	s.checksums.out.Seed(c.checksumSeeds.out)
 	s.checksums.in.Seed(c.checksumSeeds.in)
+	if c.peer.TLS && c.peer.Version >= peerwire.HeaderSumVersion { // TLS authenticates every byte
+		s.checksums.out.SkipBodies()
+		s.checksums.in.SkipBodies()
+	}
 	return s
 }
 
@@ -421,11 +425,14 @@ func (s *session) encodeIntoIov(f *outFrame) {
 	if s.link.lane == peerwire.Bulk && len(rest) >= minCompressBytes {
 		head, rest = s.compress(f)
 	}
-	peerwire.PutSum(head, s.checksums.out.Sum(head, head[peerwire.HeaderLen:], rest))
 	s.iov = append(s.iov, head)
-	if len(rest) > 0 {
+	restIndex := len(s.iov)
+	if f.scatteredTail != nil {
+		s.iov = f.scatteredTail.AppendPieces(s.iov)
+	} else if len(rest) > 0 {
 		s.iov = append(s.iov, rest)
 	}
+	peerwire.PutSum(head, s.checksums.out.SumPieces(head, head[peerwire.HeaderLen:], s.iov[restIndex:]))
 }
 
 // compress returns the frame compressed if that saves at least an eighth, and otherwise unchanged.

@@ -313,6 +313,23 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 	return true
 }
 
+// AppendScattered is Append for a payload in several pieces, which it writes without joining them. The follower
+// receives the same frame.
+func (t *Transport) AppendScattered(to replica.NodeID, a *peerwire.Append, payload peerwire.ScatteredPayload) bool {
+	l := t.link(to, peerwire.Log)
+	if l == nil {
+		return false
+	}
+	f := l.queue.lockAndReserveFrame(int64(peerwire.HeaderLen + peerwire.AppendLen + payload.PayloadLen()))
+	if f == nil {
+		return l.countIfRefused(false)
+	}
+	peerwire.PutAppend(f.head[peerwire.HeaderLen:], a)
+	f.setHeaderAndScatteredBody(l.queue.protocolVersion, peerwire.KindAppend, peerwire.AppendLen, payload)
+	l.queue.sendReservedAndUnlock()
+	return true
+}
+
 // Flushed reports to a leader how far a log is durable on this node. It replaces any queued FLUSHED of the same log,
 // and returns false only if there is no connection.
 func (t *Transport) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {

@@ -13,7 +13,7 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/peerwire/frame.go", Old: "NewestVersion() uint8 { return 7 }", New: "NewestVersion() uint8 { return 8 }"},
+	{File: "engine/peerwire/frame.go", Old: "NewestVersion() uint8 { return 8 }", New: "NewestVersion() uint8 { return 9 }"},
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 
@@ -56,7 +56,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != site.Mortard() {
 		first := others(last)[0]
-		for _, version := range []string{"version=7", "version=8"} {
+		for _, version := range []string{"version=8", "version=9"} {
 			if !logged(t, r, first, "peer connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}

@@ -23,6 +23,12 @@ type Peers interface {
 	Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool
 }
 
+// ScatterSender is implemented by Peers that can send a round without having its payload in one piece.
+type ScatterSender interface {
+	// AppendScattered is like Peers.Append. If it returns true, it takes over one reference to payload.
+	AppendScattered(to replica.NodeID, a *peerwire.Append, payload peerwire.ScatteredPayload) bool
+}
+
 // RoundTripMeter is implemented by Peers that measure the network.
 type RoundTripMeter interface {
 	// RoundTrip returns the latest round-trip time to a node, or 0 if it is unknown.

@@ -233,14 +233,26 @@ func (r *replication) sendToFollowers() {
 			if a.Point.Epoch < r.epoch && a.Point.Index > a.Commit {
 				r.logger.Debug("resending a round from an earlier epoch", logevent.OldRoundResent.Attr())
 			}
-			round.Retain()
-			if !r.peers.Append(peer, &a, round.Payload(), round) {
-				round.Release()
+			if !r.sendRound(peer, &a, round) {
 				break
 			}
 			r.log.Sent(peer, send)
 		}
 	}
+}
+
+// sendRound queues a round for a follower, or returns false if the connection is down or full.
+func (r *replication) sendRound(peer replica.NodeID, a *peerwire.Append, round *wal.Round) (queued bool) {
+	round.Retain()
+	if sender, ok := r.peers.(port.ScatterSender); ok && round.Scattered() {
+		queued = sender.AppendScattered(peer, a, round)
+	} else {
+		queued = r.peers.Append(peer, a, round.Payload(), round)
+	}
+	if !queued {
+		round.Release()
+	}
+	return queued
 }
 
 // expediteCommit sends a new commit index to follower i, which has already been sent every round. The index travels in

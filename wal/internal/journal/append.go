@@ -63,9 +63,14 @@ func (j *Journal) encode(put recordEncoder, s format.StreamID, rec *format.Recor
 		j.splitter.placer.ensureSpace(j.opts.Pool, r, s, format.RecordSize(len(rec.Key), len(rec.Value)))
 	}
 	r.appendEncodedBy(put, s, rec)
-	if j.splitter.isBusy(s) {
-		last := len(r.Entries) - 1
-		r.runSums.extend(last, r.Data(&r.Entries[last]))
+	j.hashLastEntryIfBusy(r)
+}
+
+// hashLastEntryIfBusy hashes the records just added to r, if they are likely to go to a run file; see runSums.
+func (j *Journal) hashLastEntryIfBusy(r *Round) {
+	last := len(r.Entries) - 1
+	if e := &r.Entries[last]; j.splitter.isBusy(e.Stream) {
+		r.runSums.extend(last, r.Data(e))
 	}
 }
 
@@ -114,10 +119,15 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	if j.gatheringRound == nil {
 		return format.ErrNoMemory
 	}
-	if j.gatheringRound.slab == j.arena { // a larger round keeps all of its own slab, so placing would double it
-		j.splitter.placer.beginRound(j.opts.Pool, j.gatheringRound)
-	}
+	j.beginPlacing(j.gatheringRound)
 	return nil
+}
+
+// beginPlacing lets an empty round place the records of the partitions that have run files.
+func (j *Journal) beginPlacing(r *Round) {
+	if r.slab == j.arena { // a larger round keeps all of its own slab, so placing would double it
+		j.splitter.placer.beginRound(j.opts.Pool, r)
+	}
 }
 
 // admitRound returns ErrJournalFull, and records the refused size, if a round of size bytes does not fit. Messages must

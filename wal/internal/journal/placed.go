@@ -14,7 +14,8 @@ import (
 // The buffer keeps the capacity for the whole round while that is gathering. Placed records can therefore always return
 // to it, as they must if the round is not split after all. Once sealed, the round takes only what it uses.
 //
-// A replicated log places nothing, because its rounds are sent to peers in one piece.
+// Entry headers always stay in the buffer. The payload for peers is then a sequence of pieces that alternate between the
+// buffer and the arenas; see Round.AppendPieces.
 
 // placedRun holds all of one stream's records in a round. The Off of that stream's entries is relative to buf.
 type placedRun struct {
@@ -65,16 +66,36 @@ func (r *Round) releasePlaced() {
 	r.placed, r.placedBytes = r.placed[:0], 0
 }
 
-// assemblePayload returns a copy of the entries of a round with placed records, in one piece.
-func (r *Round) assemblePayload() []byte {
-	payload := make([]byte, r.encodedBytes-RoundHeaderLen)
-	rest := payload
+// spaceFor returns the memory for the next records of a stream, and its offset for Entry.Off. headerLen bytes of the
+// buffer are left for an entry header.
+func (r *Round) spaceFor(s format.StreamID, headerLen int) (space []byte, off int) {
+	if run := r.placedRunOf(s); run != nil {
+		return run.buf[run.usedBytes:], run.usedBytes
+	}
+	off = r.bufferedBytes() + headerLen
+	return r.buf[off:], off
+}
+
+// markUsed takes the entry header and the first n bytes of what spaceFor has returned.
+func (r *Round) markUsed(s format.StreamID, headerLen, n int) {
+	if run := r.placedRunOf(s); run != nil {
+		run.usedBytes += n
+		r.placedBytes += n
+	}
+	r.encodedBytes += headerLen + n
+}
+
+// putEntryHeaders writes the header of each entry into the round's buffer.
+func (r *Round) putEntryHeaders() {
+	off := RoundHeaderLen
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		putEntry(rest, e)
-		rest = rest[entryHeaderLen+copy(rest[entryHeaderLen:], r.Data(e)):]
+		putEntry(r.buf[off:], e)
+		off += entryHeaderLen
+		if r.placedRunOf(e.Stream) == nil {
+			off += int(e.Len)
+		}
 	}
-	return payload
 }
 
 // runArena is the memory in which consecutive rounds place one partition's records.

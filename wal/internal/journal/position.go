@@ -131,24 +131,14 @@ func (r *Round) LogFlags() RoundFlags { return r.position.Flags }
 // LogPrev returns the Prev of the round's position, or 0 if it has no position.
 func (r *Round) LogPrev() format.Epoch { return r.position.Prev }
 
-// Payload returns the encoded entries of a sealed round, including their headers and the position record. The leader
-// sends these bytes to its followers, which pass them to AppendPayload. They are immutable, and valid as long as the
-// caller holds a reference.
-func (r *Round) Payload() []byte {
-	if r.placedBytes > 0 { // never in a replicated log
-		return r.assemblePayload()
-	}
-	return r.buf[RoundHeaderLen:r.encodedBytes:r.encodedBytes]
-}
-
 // appendPosition appends the position record. The caller has validated p and made sure that buf has space.
 func (r *Round) appendPosition(p *LogPosition) {
-	r.encodedBytes += entryHeaderLen
+	space, off := r.spaceFor(replicaStream, entryHeaderLen)
+	putPosition(space, p)
+	r.markUsed(replicaStream, entryHeaderLen, positionLen)
 	r.Entries = append(r.Entries, format.Entry{
-		Stream: replicaStream, First: format.Sequence(p.Point.Index), Count: 1, Off: uint32(r.encodedBytes), Len: positionLen,
+		Stream: replicaStream, First: format.Sequence(p.Point.Index), Count: 1, Off: uint32(off), Len: positionLen,
 	})
-	putPosition(r.buf[r.encodedBytes:], p)
-	r.encodedBytes += positionLen
 	r.position, r.hasPosition = *p, true
 }
 
@@ -193,59 +183,3 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 	j.gatheringRound.appendPosition(&p)
 	return nil
 }
-
-// AppendPayload turns a payload that another node sealed (Round.Payload) into the gathering round, so that both nodes'
-// rounds have the same entries. payload is borrowed until it returns. Call Seal next, without Stamp.
-//
-// The payload is untrusted. Its entries and records must be well formed and the last entry must be the position;
-// otherwise the error matches ErrPayload. The other errors are those of Append, where ErrRoundFull means that a round
-// is already gathering. On an error nothing was appended.
-func (j *Journal) AppendPayload(payload []byte) error {
-	switch {
-	case j.err != nil:
-		return j.err
-	case !j.opts.Stamped:
-		panic("wal: AppendPayload to a journal without Stamped")
-	case j.gatheringRound != nil:
-		return format.ErrRoundFull
-	}
-	size := RoundHeaderLen + len(payload)
-	if size > maxRoundLen {
-		return ErrRecordTooLarge
-	}
-	// A payload may not use the reserve, whatever it holds, because a follower that becomes leader needs space for its
-	// opening round. Refusing is safe: the leader keeps the rounds that a follower cannot accept yet. The exception is
-	// a payload that holds only a position, such as the leader's opening round.
-	kind := format.Messages
-	if len(payload) == positionEntryLen {
-		kind = format.Replica
-	}
-	if err := j.admitRound(kind, size); err != nil {
-		return err
-	}
-	r := j.newRound(size)
-	if r == nil {
-		return format.ErrNoMemory
-	}
-	r.encodedBytes += copy(r.buf[r.encodedBytes:], payload)
-	err := r.loadEntries()
-	if err == nil && !r.hasPosition {
-		err = ErrNoPosition
-	}
-	if err != nil {
-		r.Release()
-		return &payloadError{err}
-	}
-	j.gatheringRound = r
-	return nil
-}
-
-// ErrPayload matches the error that AppendPayload returns for a malformed payload.
-var ErrPayload = errors.New("not the payload of a journal round")
-
-// payloadError says what is wrong with a payload.
-type payloadError struct{ cause error }
-
-func (e *payloadError) Error() string        { return fmt.Sprintf("%v: %v", ErrPayload, e.cause) }
-func (e *payloadError) Unwrap() error        { return e.cause }
-func (e *payloadError) Is(target error) bool { return target == ErrPayload }

@@ -29,7 +29,7 @@ type Round struct {
 	slab *ring.Slab
 	// buf is the part of slab that is reserved for the round. buf[:encodedBytes] is the encoded round. Once it is
 	// sealed, buf[:paddedBytes] is written to the device, unless the round is split. If records are placed, buf lacks
-	// their entries, which are placedBytes of encodedBytes; see placed.go.
+	// them, and they are placedBytes of encodedBytes; see placed.go.
 	buf                       []byte
 	encodedBytes, paddedBytes int
 	placed                    []placedRun

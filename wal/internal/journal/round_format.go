@@ -74,23 +74,15 @@ func (r *Round) appendEncodedBy(put recordEncoder, s format.StreamID, rec *forma
 	if r.extendsLastEntry(s, rec.Sequence) {
 		headerLen = 0
 	}
-	var off, n int
-	if run := r.placedRunOf(s); run != nil {
-		off = run.usedBytes
-		n = put(run.buf[off:], rec)
-		run.usedBytes += n
-		r.placedBytes += headerLen + n
-	} else {
-		off = r.bufferedBytes() + headerLen
-		n = put(r.buf[off:], rec)
-	}
+	space, off := r.spaceFor(s, headerLen)
+	n := put(space, rec)
+	r.markUsed(s, headerLen, n)
 	if headerLen > 0 {
 		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(off)})
 	}
 	e := &r.Entries[len(r.Entries)-1]
 	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)
-	r.encodedBytes += headerLen + n
 	r.recordCount += recordsIn(rec)
 }
 
@@ -107,12 +99,8 @@ func (r *Round) seal(s RoundSeal) {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = s.Number, s.Epoch, s.Start, s.Flushed, s.Committed
 	r.prevSum = s.Prev
 	r.paddedBytes = format.BlockAlign(r.encodedBytes)
-	if r.placedBytes == 0 { // otherwise the round is split, and only its stub has headers
-		for i := range r.Entries {
-			putEntry(r.buf[r.Entries[i].Off-entryHeaderLen:], &r.Entries[i])
-		}
-		clear(r.buf[r.encodedBytes:r.paddedBytes])
-	}
+	r.putEntryHeaders()
+	clear(r.buf[r.bufferedBytes():format.BlockAlign(r.bufferedBytes())])
 
 	h, kind := r.buf[:r.encodedBytes], byte(roundTypeData)
 	switch {
@@ -247,37 +235,49 @@ func (r *Round) load(h *RoundHeader) error {
 	return nil
 }
 
-// loadEntries decodes the entries in r.buf[:r.encodedBytes]. It verifies every record, so that later readers can use
-// PeekRecord.
+// loadEntries decodes the entries in r.buf[:r.encodedBytes].
 func (r *Round) loadEntries() error {
 	for off := RoundHeaderLen; off < r.encodedBytes; {
-		if r.encodedBytes-off < entryHeaderLen {
-			return errRoundEntries
-		}
-		if r.hasPosition {
-			return errPositionNotLast
-		}
-		e, err := decodeEntry(r.buf[off:])
+		e, err := r.peekEntry(r.buf[off:r.encodedBytes])
 		if err != nil {
 			return err
 		}
-		off += entryHeaderLen
-		e.Off = uint32(off)
-		if int64(e.Len) > int64(r.encodedBytes-off) {
-			return errRoundEntries
-		}
-		records, err := checkEntry(r.buf[off:off+int(e.Len)], &e)
-		if err != nil {
+		e.Off = uint32(off + entryHeaderLen)
+		if err := r.verifyAndAdd(e); err != nil {
 			return err
 		}
-		off += int(e.Len)
-		r.Entries = append(r.Entries, e)
-		if e.Stream.Kind != format.Replica {
-			r.recordCount += records
-		} else if err := r.loadPosition(&e); err != nil {
-			return err
-		}
+		off += entryHeaderLen + int(e.Len)
 	}
+	return nil
+}
+
+// peekEntry decodes the header of the round's next entry from b, and checks that b holds its records.
+func (r *Round) peekEntry(b []byte) (format.Entry, error) {
+	if len(b) < entryHeaderLen {
+		return format.Entry{}, errRoundEntries
+	}
+	if r.hasPosition {
+		return format.Entry{}, errPositionNotLast
+	}
+	e, err := decodeEntry(b)
+	if err == nil && int64(e.Len) > int64(len(b)-entryHeaderLen) {
+		err = errRoundEntries
+	}
+	return e, err
+}
+
+// verifyAndAdd adds an entry whose records are already in the round's memory. It verifies every record, so that later
+// readers can use PeekRecord.
+func (r *Round) verifyAndAdd(e format.Entry) error {
+	records, err := checkEntry(r.Data(&e), &e)
+	if err != nil {
+		return err
+	}
+	r.Entries = append(r.Entries, e)
+	if e.Stream.Kind == format.Replica {
+		return r.loadPosition(&e)
+	}
+	r.recordCount += records
 	return nil
 }
 

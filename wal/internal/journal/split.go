@@ -302,9 +302,7 @@ func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 			t.file = s.files.takeSpare()
 			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
 			s.window.files = append(s.window.files, t.file)
-			if !s.opts.Stamped {
-				s.placer.add(t.stream)
-			}
+			s.placer.add(t.stream)
 		}
 		n := runWriteLen(t.file.End, t.currentRoundBytes)
 		if r.isPlacedFor(t.file) {
