@@ -19,6 +19,9 @@ const (
 // replicated rounds, writeback and cold reads all use it.
 func (o *Options) newPool(shards int) *ring.Pool {
 	p := ring.NewPoolFrom(o.Heap, o.MemoryBytes)
+	if o.TinyRuns && !o.Stepped {
+		p.SetPoison(true)
+	}
 	if !o.Stepped {
 		n := int64(shards)
 		p.Reserve(min(o.TailBytes, maxPrefaultedPoolBytes)/n, max(poolSpareBytes/n, minPoolSpareBytes))

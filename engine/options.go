@@ -103,6 +103,7 @@ type Options struct {
 	TinyTimers bool
 	// TinyRuns is for tests. It lowers the thresholds for run files, which let a busy partition's records bypass the
 	// journal, so that a partition gets one after a few kilobytes. See wal.RunOptions.
+	// Unless Stepped is set, it also overwrites released buffers, which exposes any later use.
 	TinyRuns bool
 	// TinyTrash is for simulations. It paces removals although OpenDevice is set, and those of small files too. See
 	// wal.StoreOptions.

@@ -7,8 +7,9 @@ import (
 
 const (
 	// maxRunFileWindowBytes bounds a window: the rounds that stay in memory until their run files are finished. A run
-	// file receives a busy partition's records in place of the journal, and later becomes a segment.
-	maxRunFileWindowBytes = 128 << 20
+	// file receives a busy partition's records in place of the journal, and later becomes a segment. With the
+	// partly filled arenas of this window and the next, it takes the 128 MiB that a default pool keeps for reuse.
+	maxRunFileWindowBytes = 112 << 20
 	// busyPartitionBytes is how much a partition must receive in one window to count as busy. A busy partition's
 	// records are written once, to a run file that later becomes its segment.
 	busyPartitionBytes = 8 << 20

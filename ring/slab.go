@@ -208,9 +208,7 @@ func (p *Pool) evict(need int64) []*Slab {
 // put takes back a slab whose reference count is 0.
 func (p *Pool) put(s *Slab) {
 	if p.poisonOnRelease.Load() {
-		for i := range s.mem {
-			s.mem[i] = poisonByte
-		}
+		poison(s.mem)
 	}
 	p.inUseBytes.Add(-classSize(s.class))
 	if s.isPiece() {
@@ -232,6 +230,14 @@ func (p *Pool) put(s *Slab) {
 	p.mu.Lock()
 	p.mappedBytes -= size
 	p.mu.Unlock()
+}
+
+// poison fills mem with poisonByte, by doubling because that is much faster than a loop over the bytes.
+func poison(mem []byte) {
+	mem[0] = poisonByte
+	for n := 1; n < len(mem); n *= 2 {
+		copy(mem[n:], mem[:n])
+	}
 }
 
 // Bytes returns the whole capacity of the slab. The slice is valid while the caller holds a reference.

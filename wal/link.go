@@ -168,6 +168,7 @@ func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	skipTo(r.runFilePlace.Off)
 	n := len(r.data)
 	wb.beginRun(st, r)
+	st.index.Write(r.data)
 	wb.consumeRun(st, r, n)
 	wb.bytesCopiedThisStep += n
 	l.linkedBytes += uint64(n)

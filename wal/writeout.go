@@ -419,10 +419,15 @@ func (wb *writeback) padDue(st *stream, direct bool) bool {
 // fillRun copies the next run, or a part of it.
 func (wb *writeback) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.firstUnwrittenRun]
-	if r.writtenBytes == 0 && st.id.Kind == Messages {
-		wb.beginRun(st, r)
+	n := min(len(room), len(r.data)-r.writtenBytes)
+	part := r.data[r.writtenBytes:][:n]
+	if st.id.Kind == Messages {
+		if r.writtenBytes == 0 {
+			wb.beginRun(st, r)
+		}
+		st.index.Write(part) // it prefetches, so the copy reads from the CPU's cache
 	}
-	n := copy(room, r.data[r.writtenBytes:])
+	copy(room, part)
 	wb.consumeRun(st, r, n)
 	return n
 }
@@ -444,9 +449,6 @@ func (wb *writeback) beginRun(st *stream, r *recordRun) {
 
 // consumeRun moves the stream's end past n more bytes of its next run.
 func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
-	if st.id.Kind == Messages {
-		st.index.Write(r.data[r.writtenBytes : r.writtenBytes+n])
-	}
 	st.writeOffset += int64(n)
 	wb.pendingBytes -= int64(n)
 	st.pendingBytes -= int64(n)

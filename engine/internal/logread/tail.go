@@ -146,7 +146,7 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 	if t.rounds.Len() == 0 || t.rounds.Back().round != r {
 		r.Retain()
 		t.rounds.Push(tailRound{round: r})
-		t.bytes += int64(r.Bytes())
+		t.bytes += int64(r.MemoryBytes())
 	}
 	t.rounds.Back().recordRunCount++
 	t.recordRunPartitions.Push(p)
@@ -181,6 +181,6 @@ func (t *Tail) releaseOldestRound() {
 			p.tailRecordRuns.Pop()
 		}
 	}
-	t.bytes -= int64(oldest.round.Bytes())
+	t.bytes -= int64(oldest.round.MemoryBytes())
 	oldest.round.Release()
 }

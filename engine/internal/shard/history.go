@@ -73,7 +73,7 @@ func (r *replication) addToHistory(i replica.Index, round historyRound) {
 		r.historyStartIndex = i
 	}
 	r.history.Push(round)
-	r.historyBytes += int64(round.round.Bytes())
+	r.historyBytes += int64(round.round.MemoryBytes())
 	for r.historyBytes > r.maxHistoryBytes && r.history.Len() > 1 && !r.oldestRoundIsPinned() {
 		r.evictOldestRound()
 	}
@@ -83,7 +83,7 @@ func (r *replication) addToHistory(i replica.Index, round historyRound) {
 func (r *replication) evictOldestRound() {
 	old := r.history.Front().round
 	r.history.Pop()
-	r.historyBytes -= int64(old.Bytes())
+	r.historyBytes -= int64(old.MemoryBytes())
 	old.Release()
 	r.historyStartIndex++
 }

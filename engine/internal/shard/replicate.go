@@ -155,7 +155,7 @@ type replication struct {
 	// maxHistoryBytes limits the total size of the rounds in history.
 	maxHistoryBytes   int64
 	historyStartIndex replica.Index // index of the oldest round in history, if any
-	historyBytes      int64         // total size of the rounds in history
+	historyBytes      int64         // memory of the rounds in history
 	// The rounds from historyPinnedFromIndex on stay in history until historyPinnedUntil, for a follower that catches
 	// up.
 	historyPinnedFromIndex replica.Index

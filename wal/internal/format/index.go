@@ -7,6 +7,8 @@ import (
 	"sort"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/mortarmq/mortarmq/internal/prefetch"
 )
 
 // An index file (MMIX) accompanies each full segment, and the newest one after a clean shutdown. It is
@@ -148,7 +150,7 @@ func (b *IndexBuilder) Write(p []byte) {
 	for len(p) > 0 {
 		n := min(int(IndexBlock-b.Off%IndexBlock), len(p))
 		if !b.blockStartUnseen {
-			_, _ = b.digest.Write(p[:n])
+			prefetch.HashUncached(&b.digest, p, n)
 		}
 		b.Off += int64(n)
 		p = p[n:]

@@ -70,7 +70,8 @@ func (j *Journal) encode(put recordEncoder, s format.StreamID, rec *format.Recor
 func (j *Journal) hashLastEntryIfBusy(r *Round) {
 	last := len(r.Entries) - 1
 	if e := &r.Entries[last]; j.splitter.isBusy(e.Stream) {
-		r.runSums.extend(last, r.Data(e))
+		nextSpace, _ := r.spaceFor(e.Stream, 0)
+		r.runSums.extend(last, r.Data(e), nextSpace)
 	}
 }
 

@@ -106,14 +106,16 @@ type runArena struct {
 	usedBytes, lastRunBytes int
 }
 
-// renew replaces the slab, or returns false if the pool has no memory. Rounds in the old slab keep it alive.
-func (a *runArena) renew(pool *ring.Pool) bool {
+// renew replaces the slab, and charges r for the old one's unused end. It returns false if the pool has no memory.
+// Rounds in the old slab keep it alive.
+func (a *runArena) renew(pool *ring.Pool, r *Round) bool {
 	slab := pool.Get(arenaBytes)
 	if slab == nil {
 		return false
 	}
 	if a.slab != nil {
 		a.slab.Release()
+		r.unusedBytes += arenaBytes - a.usedBytes
 	}
 	a.slab, a.usedBytes = slab, 0
 	return true
@@ -156,7 +158,7 @@ func (p *placer) beginRound(pool *ring.Pool, r *Round) {
 	for i := range p.arenas {
 		a := &p.arenas[i]
 		hasSpace := a.slab != nil && arenaBytes-a.usedBytes >= max(a.lastRunBytes, minArenaFreeBytes)
-		if hasSpace || a.renew(pool) {
+		if hasSpace || a.renew(pool, r) {
 			r.placed = append(r.placed, a.beginRun())
 		}
 	}
@@ -170,7 +172,7 @@ func (p *placer) ensureSpace(pool *ring.Pool, r *Round, s format.StreamID, n int
 		return
 	}
 	a := p.arenaOf(s)
-	if a == nil || paddedRunLen(run.usedBytes+n) > arenaBytes || !a.renew(pool) {
+	if a == nil || paddedRunLen(run.usedBytes+n) > arenaBytes || !a.renew(pool, r) {
 		r.unplace()
 		return
 	}

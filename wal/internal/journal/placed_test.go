@@ -27,12 +27,16 @@ type placingWriter struct {
 
 const placingPoolBytes = 64 << 20
 
-func newPlacingWriter(t *testing.T, seed uint64) *placingWriter {
+func newPlacingWriter(t *testing.T, seed uint64) *placingWriter { return newPlacingLog(t, seed, false) }
+
+// newPlacingLog returns a writer whose journal is a replicated log if stamped is set.
+func newPlacingLog(t *testing.T, seed uint64, stamped bool) *placingWriter {
 	pool := ring.NewPool(placingPoolBytes)
 	pool.SetPoison(true)
 	t.Cleanup(pool.Trim)
 	opts := smallJournal(pool)
 	opts.FileBytes, opts.MaxFiles, opts.MaxRoundBytes = 16<<20, 8, 1<<20
+	opts.Stamped = stamped
 	opts.Runs = RunOptions{FileBytes: 8 << 20, WindowBytes: 8 << 20, BusyBytes: 256 << 10, RunBytes: 4 << 10}
 	d := simdisk.New(simdisk.Options{Seed: seed, SectorBytes: ring.BlockSize})
 	j, _, _ := openJournal(t, d, opts, 0)
@@ -51,10 +55,14 @@ func newPlacingWriter(t *testing.T, seed uint64) *placingWriter {
 // release reads and releases the oldest rounds until only keep are held.
 func (w *placingWriter) release(keep int) {
 	for len(w.held) > keep {
-		w.flushed = append(w.flushed, roundRecords(w.held[0])...)
+		w.flushed = append(w.flushed, withoutPositions(roundRecords(w.held[0]))...)
 		w.held[0].Release()
 		w.held = w.held[1:]
 	}
+}
+
+func withoutPositions(records []testRecordInfo) []testRecordInfo {
+	return slices.DeleteFunc(records, func(r testRecordInfo) bool { return r.stream == replicaStream })
 }
 
 func (w *placingWriter) step() {
@@ -125,6 +133,7 @@ func (w *placingWriter) verify() {
 	cut := w.d.Crash(nil)
 	w.close()
 	j, _, recovered := openJournal(w.t, cut, w.opts, 0)
+	recovered = withoutPositions(recovered)
 	if !slices.Equal(w.flushed, w.sealed) || !slices.Equal(recovered, w.sealed) {
 		w.t.Errorf("the %d records flushed or the %d recovered differ from the %d appended",
 			len(w.flushed), len(recovered), len(w.sealed))

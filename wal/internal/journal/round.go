@@ -34,7 +34,9 @@ type Round struct {
 	encodedBytes, paddedBytes int
 	placed                    []placedRun
 	placedBytes               int
-	recordCount               int
+	// unusedBytes counts the ends of arenas that were too short for the placed records.
+	unusedBytes int
+	recordCount int
 	// position is the round's place in the replicated log. It is valid if hasPosition is set.
 	position    LogPosition
 	hasPosition bool
@@ -70,9 +72,12 @@ func (r *Round) Data(e *format.Entry) []byte {
 	return r.buf[e.Off:end:end]
 }
 
-// Bytes returns the round's padded length, for memory accounting. Small rounds share a slab, which is freed only with
-// the last of them.
+// Bytes returns the round's padded length.
 func (r *Round) Bytes() int { return r.paddedBytes }
+
+// MemoryBytes returns the round's share of the memory that rounds take. Small rounds share a slab, which is freed only
+// with the last of them.
+func (r *Round) MemoryBytes() int { return r.paddedBytes + r.unusedBytes }
 
 // Records returns the number of sequences in all entries, without the position's. A gap record counts as one.
 func (r *Round) Records() int { return r.recordCount }
@@ -131,7 +136,7 @@ func (p *roundPool) put(r *Round) {
 	r.slab, r.buf, r.encodedBytes, r.paddedBytes, r.recordCount = nil, nil, 0, 0, 0
 	r.position, r.hasPosition = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.firstRoundOfWrite, r.writeDone = nil, nil, nil, nil, nil, false
-	r.window = nil
+	r.window, r.unusedBytes = nil, 0
 	r.runSums.reset()
 	if r.split != nil {
 		clear(r.split.places)

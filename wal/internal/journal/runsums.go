@@ -1,6 +1,10 @@
 package journal
 
-import "github.com/cespare/xxhash/v2"
+import (
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/mortarmq/mortarmq/internal/prefetch"
+)
 
 // runSums computes the checksums of the entries that are likely to go to run files, as their records are appended. At
 // that time the records are still in the CPU's cache, and the work overlaps with the previous round's write. Hashing
@@ -17,13 +21,13 @@ type runSum struct {
 }
 
 // extend hashes the bytes that were added to the round's last entry since the previous call. index is the entry's
-// index, and records holds all of its records.
-func (s *runSums) extend(index int, records []byte) {
+// index, and records holds all of its records. Meanwhile it prefetches nextSpace, to which more will be copied.
+func (s *runSums) extend(index int, records, nextSpace []byte) {
 	for len(s.entries) <= index {
 		s.entries = append(s.entries, runSum{})
 		s.digest.Reset()
 	}
-	_, _ = s.digest.Write(records[s.entries[index].length:]) // it never fails
+	prefetch.Hash(&s.digest, records[s.entries[index].length:], nextSpace)
 	s.entries[index] = runSum{sum: s.digest.Sum64(), length: len(records)}
 }
 

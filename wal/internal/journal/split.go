@@ -13,7 +13,7 @@ import (
 type RunOptions struct {
 	// FileBytes is the size of a run file, a multiple of ring.BlockSize.
 	FileBytes int64
-	// WindowBytes bounds the total size of the rounds of one Window, which stay in memory until it ends.
+	// WindowBytes bounds the memory of the rounds of one Window, which are kept until it ends.
 	WindowBytes int64
 	// A busy partition must have at least BusyBytes in a window, and on average at least RunBytes in each round that
 	// has its records.
@@ -70,6 +70,8 @@ type splitter struct {
 	numBusyPartitions int // how many watched partitions are busy
 	// windowBytes counts the bytes of the window's rounds, and bytesSinceLastSplit those since the last split round.
 	windowBytes, bytesSinceLastSplit int64
+	// windowUnusedBytes is the memory that the window's rounds hold besides their bytes.
+	windowUnusedBytes int64
 	// smallRounds counts the small rounds since the watched partitions last had a larger one.
 	smallRounds int
 	// windowDeadline is when the window ends. It is 0 until the next step sets it.
@@ -142,7 +144,8 @@ func (s *splitter) endWindow(last format.RoundNumber) {
 	if 100*busyBytes < o.BusyPercent*s.windowBytes {
 		busy = busy[:0]
 	}
-	s.watched, s.numBusyPartitions, s.windowBytes, s.bytesSinceLastSplit, s.windowDeadline, s.window = busy, len(busy), 0, 0, 0, nil
+	s.watched, s.numBusyPartitions, s.window, s.windowDeadline = busy, len(busy), nil, 0
+	s.windowBytes, s.windowUnusedBytes, s.bytesSinceLastSplit = 0, 0, 0
 }
 
 // isBusy reports whether a stream's records are likely to go to a run file.
@@ -221,7 +224,8 @@ func (s *splitter) fitsRunFile(end int64, n int) bool {
 func (s *splitter) windowFull(r *Round) bool {
 	o := &s.opts.Runs
 	overflows := func(t partitionTraffic) bool { return t.file != nil && !s.fitsRunFile(t.file.End, t.currentRoundBytes) }
-	return s.windowBytes+int64(r.encodedBytes) > o.WindowBytes || s.bytesSinceLastSplit >= 2*o.BusyBytes ||
+	memoryBytes := s.windowBytes + s.windowUnusedBytes + int64(r.encodedBytes+r.unusedBytes)
+	return memoryBytes > o.WindowBytes || s.bytesSinceLastSplit >= 2*o.BusyBytes ||
 		slices.ContainsFunc(s.watched, overflows)
 }
 
@@ -251,6 +255,7 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 		return
 	}
 	s.windowBytes += int64(r.encodedBytes)
+	s.windowUnusedBytes += int64(r.unusedBytes)
 	s.bytesSinceLastSplit += int64(r.encodedBytes)
 	var targets [maxBusyPartitions]*partitionTraffic
 	n, spare, size := 0, len(s.files.spareFiles), 0
