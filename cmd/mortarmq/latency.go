@@ -28,6 +28,9 @@ The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers
 steal time. A node that is down or runs an older release is listed as missing. The exit code is 0 whatever the
 cause. The text is for people; scripts use --json.
 
+A batch counts as one publish. CPU is the share of its CPUs that a node used. CPU WAIT adds up the time that
+its threads waited for one, so it can exceed 100%.
+
 Any grant suffices. Topics without a grant are not shown.`,
 		Example:           "  mortarmq latency\n  mortarmq latency orders --duration 1m --json",
 		Args:              cobra.MaximumNArgs(1),
