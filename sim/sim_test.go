@@ -108,6 +108,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		8005121:  "a survivor whose metadata lacks the topic of its parcels must report the loss and keep its segments",
 		75000522: "the same for the timer store, where retention must not end the loss",
 		8201717:  "a node that resumes from a pause must take no clock step from a report that waited for it",
+		85001751: "a burst of reports after a pause must not let a wrong clock pass as agreeing",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
 		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
 	} {

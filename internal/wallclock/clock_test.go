@@ -409,6 +409,33 @@ func TestCluster_ADelayedReportConfirmsNoWrongClock(t *testing.T) {
 	a.wantTime(0)
 }
 
+// A paused node responds to all the reports that have waited for it. Those round trips are long, but are not a slow
+// network's.
+func TestCluster_ABurstOfDelayedReportsConfirmsNoWrongClock(t *testing.T) {
+	w := newWorld(t, 3)
+	a, b := w.hosts[0], w.hosts[1]
+	w.pass(time.Second)
+	w.hosts[2].stop()
+	a.clock.Disconnected(b.id)
+	b.clock.Disconnected(a.id)
+	a.shift = 4 * time.Second
+	var waiting []Report
+	for range 8 {
+		waiting = append(waiting, a.clock.Report(b.id))
+		w.now += Interval
+	}
+	for _, r := range waiting {
+		b.clock.Receive(a.id, r)
+		a.clock.Receive(b.id, b.clock.Report(a.id))
+		a.wantTime(0)
+	}
+	for _, p := range a.clock.Tick().Peers {
+		if p.RoundTrip != 0 {
+			t.Errorf("the pause is reported as a round trip of %v", p.RoundTrip)
+		}
+	}
+}
+
 func TestCluster_OneWrongHostNeverMovesTheTime(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t, 3)

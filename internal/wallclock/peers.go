@@ -16,6 +16,8 @@ const (
 	maxRoundTrip = 2 * time.Second
 	// roundTrips is how many of a peer's latest round trips are kept. The least of them leaves out local pauses.
 	roundTrips = 4
+	// burstGap separates two measurements. Reports that arrive closer together have waited for the same pause.
+	burstGap = Interval / 2
 )
 
 // Report is what a node tells a peer about its clocks. Monotonic times are sent plus one, so that 0 means none.
@@ -46,6 +48,7 @@ type peer struct {
 	// measuredAt and confirmedAt are on this node's monotonic clock, or never.
 	measuredAt, confirmedAt time.Duration
 	roundTrips              []time.Duration // the oldest first
+	lastRoundTripAt         time.Duration   // when the newest of them was added
 	steps                   Steps           // on this node's monotonic clock
 }
 
@@ -111,10 +114,7 @@ func (c *Clock) measured(now time.Duration) (peers []*peer) {
 // measure takes the clocks from a report that was sent at some point of the round trip that ends now.
 func (p *peer) measure(now time.Duration, r *Report) {
 	roundTrip := max(now+1-r.Echo, 0)
-	p.roundTrips = append(p.roundTrips, roundTrip)
-	if len(p.roundTrips) > roundTrips {
-		p.roundTrips = slices.Delete(p.roundTrips, 0, 1)
-	}
+	p.addRoundTrip(now, roundTrip)
 	if roundTrip > maxRoundTrip && p.measuredAt != never {
 		return
 	}
@@ -125,6 +125,18 @@ func (p *peer) measure(now time.Duration, r *Report) {
 	if r.ConfirmedAgo >= 0 {
 		// The earliest that it can be. Otherwise two nodes could keep an agreement fresh by passing it back and forth.
 		p.confirmedAt = now - roundTrip - r.ConfirmedAgo - time.Millisecond
+	}
+}
+
+// addRoundTrip records a round trip. A burst counts once, or a single pause would look like a slow network.
+func (p *peer) addRoundTrip(now, roundTrip time.Duration) {
+	if last := len(p.roundTrips) - 1; last >= 0 && now-p.lastRoundTripAt < burstGap {
+		p.roundTrips[last] = min(p.roundTrips[last], roundTrip)
+		return
+	}
+	p.roundTrips, p.lastRoundTripAt = append(p.roundTrips, roundTrip), now
+	if len(p.roundTrips) > roundTrips {
+		p.roundTrips = slices.Delete(p.roundTrips, 0, 1)
 	}
 }
 
