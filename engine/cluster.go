@@ -14,6 +14,9 @@ import (
 // Peers sends to the other nodes of the cluster; *peer.Transport is one.
 type Peers = port.Peers
 
+// ScatterSender is implemented by Peers that can send a round from several pieces of memory. Other Peers get a copy.
+type ScatterSender = port.ScatterSender
+
 // Releaser is a reference to shared memory. Its Release method drops the reference.
 type Releaser = peerwire.Releaser
 

@@ -100,7 +100,7 @@ func (rr *runReader) reassemble(rounds *roundPool, v *readResult) (r *Round, inv
 func (rr *runReader) read(round []byte, runs []Run) (invalid, err error) {
 	f := rr.files[runs[0].File]
 	if f == nil {
-		return fmt.Errorf("%s: %w", runs[0].File, errRunFileGone), nil
+		return fmt.Errorf("%w: %s does not exist", errRunFileGone, filepath.Join(rr.opts.Dir, runs[0].File)), nil
 	}
 	if f.fd < 0 {
 		op, err := rr.io.Run(ring.Op{Kind: ring.Open, Path: f.Path, Flags: ring.Direct})
@@ -126,7 +126,7 @@ func (rr *runReader) read(round []byte, runs []Run) (invalid, err error) {
 		return nil, err
 	}
 	if op.N < length {
-		return fmt.Errorf("%s: %w", runs[0].File, errRunFileGone), nil
+		return fmt.Errorf("%w: %s needs at least %d bytes", errRunFileGone, f.Path, from+int64(length)), nil
 	}
 	for _, run := range runs {
 		b := op.Buf[run.Offset-from:][:run.Len]

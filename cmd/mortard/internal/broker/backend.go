@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/kafka"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // backend stores and delivers the messages: a standalone engine, or a node of a cluster.
@@ -59,6 +61,10 @@ func (b *broker) openBackend(ctx context.Context) error {
 		o.Shards = b.config.NewShards()
 	}
 	e, err := engine.Open(o)
+	if errors.Is(err, wal.ErrCorrupt) {
+		return fmt.Errorf("opening %s: %w\nKeep the files, and see docs/reference/recovery.md#the-broker-refuses-to-start",
+			b.config.DataDir, err)
+	}
 	if err != nil {
 		return fmt.Errorf("opening %s: %w", b.config.DataDir, err)
 	}

@@ -20,6 +20,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+var _ engine.ScatterSender = (*peer.Transport)(nil)
+
 // node is this broker's part in a cluster: the node, and the transport that connects it to the others.
 type node struct {
 	*engine.Node
