@@ -109,6 +109,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		75000522: "the same for the timer store, where retention must not end the loss",
 		8201717:  "a node that resumes from a pause must take no clock step from a report that waited for it",
 		85001751: "a burst of reports after a pause must not let a wrong clock pass as agreeing",
+		86018896: "the check expects parcels to outlive their journal although a full disk has stopped writeback",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
 		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
 	} {
