@@ -30,8 +30,8 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		return err
 	}
 	images := "images"
-	if filepath.Base(path) == "README.md" {
-		images = "docs/images"
+	if filepath.Base(filepath.Dir(path)) == "reference" {
+		images = "../images"
 	}
 	page, files := string(data), map[string]string{}
 	for _, s := range pageSections(env, groups(samples)) {
@@ -84,7 +84,7 @@ func shortRunSections(env *Environment, list []*group) (sections []pageSection) 
 		losses, others := splitLosses(kafka)
 		add("kafka", others.Markdown()+"\n"+machine)
 		add("kafka-flushing", ratiosOnly(againstFlushingKafka.table(list)).Markdown())
-		sections = append(sections, headlineSection(env, list)...)
+		sections = append(sections, rateChartSection(list)...)
 		add("losses", losses.Markdown())
 	}
 	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
@@ -137,9 +137,9 @@ func splitLosses(t benchreport.Table) (losses, others benchreport.Table) {
 	return losses, others
 }
 
-// headlineSection returns the README's chart, in which both brokers have the same client. It returns nothing unless the
-// difference between the two, when both flush, is beyond the noise.
-func headlineSection(env *Environment, list []*group) []pageSection {
+// rateChartSection returns a chart in which both brokers have the same client. It returns nothing unless the difference
+// between the two, when both flush, is beyond the noise.
+func rateChartSection(list []*group) []pageSection {
 	system := func(name string) *group { return find(list, Versus, largeRow, name, 0) }
 	ours, flushing, unflushed := system(franzSystem), system(kafkaFlushSystem), system(kafkaSystem)
 	if ours == nil || flushing == nil || unflushed == nil {
@@ -156,9 +156,7 @@ func headlineSection(env *Environment, list []*group) []pageSection {
 		{Label: "MortarMQ, flushing", Value: same.ours}, {Label: "Kafka, flushing", Value: same.theirs},
 		{Label: "Kafka, not flushing", Value: other.theirs},
 	})
-	text := fmt.Sprintf("Each broker has one node and one franz-go producer, on a machine with %d CPUs.\n"+
-		"With 95%% confidence intervals, MortarMQ's rate is %s times that of Kafka with `flush.messages=1`,\n"+
-		"and %s times that of Kafka with its defaults.\n", env.CPUs, same.String(), other.String())
+	const text = "In the chart, each broker has one node and one franz-go producer.\n"
 	return []pageSection{{name: "performance", text: text, charts: []benchreport.Chart{chart}}}
 }
 

@@ -122,19 +122,19 @@ func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 }
 
 func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
-	path := tempPage(t, "README.md", "<!-- begin performance -->\n<!-- end performance -->")
+	path := tempPage(t, "perf.md", "<!-- begin performance -->\n<!-- end performance -->")
 	withFlushingKafka := func(perRound ...float64) []Sample {
 		return slices.Concat(comparedSamples(), rates(largeRow, franzSystem, 20, 20, 20),
 			rates(largeRow, kafkaFlushSystem, perRound...))
 	}
 	if err := UpdatePage(path, &Environment{}, withFlushingKafka(5, 10, 21)); err == nil {
-		t.Error("the README got a chart of noise")
+		t.Error("the page got a chart of noise")
 	}
 	if err := UpdatePage(path, &Environment{}, withFlushingKafka(10, 10, 10)); err != nil {
 		t.Fatal(err)
 	}
-	const chart = "docs/images/kafka-rates.svg"
-	wantAll(t, readText(t, path), "("+chart+")", "2.00 (2.00-2.00) times")
+	const chart = "images/kafka-rates.svg"
+	wantAll(t, readText(t, path), "("+chart+")", "one franz-go producer")
 	wantAll(t, readText(t, filepath.Join(filepath.Dir(path), chart)), "Kafka, flushing", "10,000", "20,000")
 }
 
