@@ -45,13 +45,19 @@ func parseSource(t *testing.T, path string) *ast.File {
 	return file
 }
 
-// loggedEvents returns the events that a file passes to a logger, directly or through the engine's table of replica events.
+// loggedEvents returns the events that a file passes to a logger, directly, through the engine's table of replica events,
+// or as the begin and end of one of the store's conditions.
 func loggedEvents(file *ast.File) (names []string) {
 	for node := range ast.Preorder(file) {
 		switch node := node.(type) {
 		case *ast.CallExpr:
 			method, ok := node.Fun.(*ast.SelectorExpr)
 			if ok && slices.Contains([]string{"Debug", "Info", "Warn", "Error", "Log", "LogAttrs"}, method.Sel.Name) {
+				names = append(names, eventsIn(node)...)
+			}
+		case *ast.KeyValueExpr:
+			key, ok := node.Key.(*ast.Ident)
+			if ok && (key.Name == "beginEvent" || key.Name == "endEvent") {
 				names = append(names, eventsIn(node)...)
 			}
 		case *ast.ValueSpec:

@@ -13,13 +13,15 @@ func TestHash_EqualsAPlainHashAtEveryLength(t *testing.T) {
 	for n := range len(data) + 1 {
 		for _, next := range [][]byte{nil, data[:stepBytes-1], data[:n/2], data} {
 			digest := xxhash.New()
-			if Hash(digest, data[:n], next); digest.Sum64() != xxhash.Sum64(data[:n]) {
+			Hash(digest, data[:n], next)
+			if digest.Sum64() != xxhash.Sum64(data[:n]) {
 				t.Fatalf("the hash of %d bytes differs while %d are prefetched", n, len(next))
 			}
 		}
 		digest := xxhash.New()
 		HashUncached(digest, data, n)
-		if HashUncached(digest, data[n:], len(data)-n); digest.Sum64() != xxhash.Sum64(data) {
+		HashUncached(digest, data[n:], len(data)-n)
+		if digest.Sum64() != xxhash.Sum64(data) {
 			t.Fatalf("the hash differs if it is split after %d bytes", n)
 		}
 	}

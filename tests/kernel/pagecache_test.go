@@ -20,7 +20,9 @@ import (
 
 // newRing returns a ring that belongs to the test's goroutine.
 func newRing(t *testing.T) *ring.Ring {
-	runtime.LockOSThread() // the thread ends with the test
+	runtime.LockOSThread()
+	// A thread that is still locked would end with the test, and Pdeathsig would kill the brokers that it once started.
+	t.Cleanup(runtime.UnlockOSThread)
 	r, err := ring.New(ring.Options{})
 	harness.Check(t, err)
 	t.Cleanup(func() { harness.Check(t, r.Close()) })
