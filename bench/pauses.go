@@ -6,6 +6,9 @@ import "slices"
 // well below 1, because the probe misses the start of each pause, and the broker has a queue to clear after it.
 const explainedShare = 0.5
 
+// noisyPercent is the share of the time from which pauses delay enough messages to reach the p99.
+const noisyPercent = 1
+
 // Pauses are the times during which the machine did not run a thread that was due, although no other was in its way.
 type Pauses struct {
 	// Seconds is how long the probe watched.
@@ -57,3 +60,7 @@ func (p *Pauses) idealP99() (x float64) {
 func (p *Pauses) explain(p99 float64) bool {
 	return p99 > 0 && p.idealP99() >= explainedShare*p99
 }
+
+// noisy reports whether the pauses must have raised a p99, by however little. A host that withholds this much CPU time
+// may also delay the virtual disk and the other CPUs, which the probe does not see.
+func (p *Pauses) noisy() bool { return p.lostPercent() >= noisyPercent }

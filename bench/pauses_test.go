@@ -61,8 +61,9 @@ func TestPauses_ExplainOnlyAStallThatTheProbeShared(t *testing.T) {
 		"the broker alone stops":        {probed(t), ""},
 		"the broker occupies every CPU": {probed(t, scriptedSleep{queued: stall}), ""},
 		"short pauses take as much time": {
-			probed(t, slices.Repeat([]scriptedSleep{{paused: stall / 20}}, 20)...), ""},
-		"nothing watched": {nil, ""},
+			probed(t, slices.Repeat([]scriptedSleep{{paused: stall / 20}}, 20)...), "noisy 16.1%"},
+		"a short pause is rare": {probed(t, scriptedSleep{paused: stall / 40}), ""},
+		"nothing watched":       {nil, ""},
 	} {
 		for _, system := range []string{floorName, mortardName, franzSystem, kafkaSystem, rocketSystem} {
 			line := latencyLines(groups([]Sample{stalledTurn(system, 1, stall, tt.pauses)}))[0]
@@ -99,7 +100,8 @@ func TestPauses_IdealP99MatchesASimulatedServer(t *testing.T) {
 func TestComparison_ClaimsNoLeadOverAPausedTail(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	paused := probed(t, scriptedSleep{paused: stall})
-	for want, theirs := range map[string]*Pauses{better: probed(t), pausesText: paused} {
+	noisy := probed(t, slices.Repeat([]scriptedSleep{{paused: stall / 20}}, 20)...)
+	for want, theirs := range map[string]*Pauses{better: probed(t), pausesText: paused, noisyText: noisy} {
 		var samples []Sample
 		for round := 1; round <= leastPairs; round++ {
 			samples = append(samples, stalledTurn(mortardName, round, 0, probed(t)),

@@ -25,8 +25,8 @@ type VersusConfig struct {
 	Rounds   int
 	Duration time.Duration
 	// WarmupLimit bounds a broker's warm-up for one kind of load. Kafka begins with single publishes, and gets 2.5
-	// times as long on three nodes. mortard gets a sixth, and RocketMQ a quarter after its first. A sixth also
-	// bounds the wait for a quiet disk before a latency turn.
+	// times as long on three nodes, and twice as long on one node in the long run. mortard gets a sixth, and RocketMQ
+	// a quarter after its first. A sixth also bounds the wait for a quiet disk before a latency turn.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
 	// and RocketMQ gets a quarter of either.

@@ -110,16 +110,20 @@ func (c *comparison) table(list []*group) benchreport.Table {
 	return t
 }
 
-// verdict also withholds a lead in the tail if the machine's pauses can explain the other system's p99.
+// verdict also withholds a lead in the tail if the machine's pauses may have raised the other system's p99.
 func (f *figure) verdict(ratio pairedRatio, ours, theirs *group) string {
 	verdict := qualify(ratio.verdict(f.good), ours, theirs)
 	if verdict != better || (f.name != p99Figure && f.name != p999Figure) {
 		return verdict
 	}
-	if line := theirs.pooledLatency(wholeLatency); line.paused() {
+	switch line := theirs.pooledLatency(wholeLatency); {
+	case line.paused():
 		return pausesText
+	case line.noisy():
+		return noisyText
+	default:
+		return verdict
 	}
-	return verdict
 }
 
 // compare pairs the turns of the same round.
@@ -144,7 +148,7 @@ func qualify(verdict string, ours, theirs *group) string {
 	case theirs.overloaded():
 		return overloadedText
 	case verdict == better && theirs.samples[0].Unsteady:
-		return "not warm"
+		return coldText
 	default:
 		return verdict
 	}

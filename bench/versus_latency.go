@@ -13,6 +13,10 @@ import (
 const (
 	pausesText   = "pauses"
 	pausesNote   = `"pauses" says that the machine's pauses can explain the p99, and gives their share of the time.`
+	noisyText    = "noisy"
+	noisyNote    = `"noisy" gives the share of the time for which the machine paused, too briefly to explain the p99.`
+	coldText     = "not warm"
+	coldNote     = `"not warm" says that the broker was still getting faster when its warm-up ended.`
 	busyDiskText = "busy disk"
 	busyDiskNote = `"busy disk" says that a turn began before the disk was quiet.`
 	rawNote      = "Nothing is subtracted from any figure."
@@ -28,10 +32,14 @@ type latencyLine struct {
 	messages int64
 	pauses   Pauses
 	busyDisk bool
+	cold     bool
 }
 
 // paused reports whether the machine's pauses can explain the line's p99.
 func (l *latencyLine) paused() bool { return l.pauses.explain(l.At(99)) }
+
+// noisy reports whether the pauses were frequent, but cannot explain the p99.
+func (l *latencyLine) noisy() bool { return l.pauses.noisy() && !l.paused() }
 
 func (l *latencyLine) remark() string {
 	var remarks []string
@@ -40,6 +48,12 @@ func (l *latencyLine) remark() string {
 	}
 	if l.paused() {
 		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", pausesText, l.pauses.lostPercent()))
+	}
+	if l.noisy() {
+		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", noisyText, l.pauses.lostPercent()))
+	}
+	if l.cold {
+		remarks = append(remarks, coldText)
 	}
 	if l.busyDisk {
 		remarks = append(remarks, busyDiskText)
@@ -57,6 +71,7 @@ func (g *group) pooledLatency(of func(*Sample) *Quantiles) (l latencyLine) {
 			turns = append(turns, q)
 		}
 		l.busyDisk = l.busyDisk || s.BusyDisk
+		l.cold = l.cold || s.Unsteady
 	}
 	l.Latency, l.messages = pool(turns)
 	l.system, l.turns, l.pauses, l.Overloaded = g.system, len(turns), g.pooledPauses(), g.overloaded()
@@ -109,6 +124,12 @@ func latencyTable(lines []latencyLine) benchreport.Table {
 func remarkNotes(lines []latencyLine) (notes string) {
 	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.paused() }) {
 		notes += pausesNote + "\n" + rawNote + "\n"
+	}
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.noisy() }) {
+		notes += noisyNote + "\n"
+	}
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.cold }) {
+		notes += coldNote + "\n"
 	}
 	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.busyDisk }) {
 		notes += busyDiskNote + "\n"

@@ -74,6 +74,17 @@ func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 	wantAll(t, section(page, "kafka"), "the short run")
 }
 
+func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
+	samples := longRun(t, tailTurns)
+	for i := range samples {
+		samples[i].Unsteady = samples[i].System == kafkaSystem
+	}
+	page := updated(t, "perf.md", tailPage, samples)
+	for _, name := range []string{"tail", "tail-summary"} {
+		wantAll(t, section(page, name), "| 50.0 | not warm, busy disk |", coldNote)
+	}
+}
+
 func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {
 	path := tempPage(t, "perf.md", tailPage)
 	err := UpdatePage(path, &Environment{}, longRun(t, tailTurns-1))

@@ -81,6 +81,8 @@ func (e *entrant) warmUp(ctx context.Context) error {
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2
+	case e.row.tail:
+		limit *= 2
 	}
 	if e.system.broker == kafkaSystem {
 		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
