@@ -7,14 +7,22 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// tailSections returns the sections that the long run fills: all its figures, and a summary for the README.
+// tailSections returns the sections that the long run fills: the latency until delivery, that until the response, and a
+// summary for the README.
 func tailSections(env *Environment, list []*group) []pageSection {
 	lines := latencyLines(list)
 	if len(lines) == 0 {
 		return nil
 	}
-	table := tailTable(lines)
-	text := table.Markdown() + "\nTimes are in ms. " + table.Note
+	var deliveries, publishes []latencyLine
+	for _, l := range lines {
+		if l.Until == benchreport.Publish && l.system != floorName {
+			publishes = append(publishes, l)
+		} else {
+			deliveries = append(deliveries, l)
+		}
+	}
+	text := tailText(deliveries)
 	for _, c := range []comparison{againstFlushingKafka, againstKafka} {
 		if ratios := tailRatios(c, list); len(ratios.Rows) > 0 {
 			text += "\n" + ratios.Title + ", until delivery and turn by turn:\n\n" + ratios.Markdown()
@@ -22,10 +30,28 @@ func tailSections(env *Environment, list []*group) []pageSection {
 	}
 	short := requireExtent(lines, tailTurns, tailSamples)
 	sections := []pageSection{{name: "tail", text: text + "\n" + machineSection(env), refusal: short}}
+	if len(publishes) > 0 {
+		sections = append(sections, pageSection{name: "tail-publish", text: tailText(publishes), refusal: short})
+	}
 	if summary := tailSummary(env, lines); summary != "" {
 		sections = append(sections, pageSection{name: "tail-summary", text: summary, refusal: short})
 	}
 	return sections
+}
+
+func tailText(lines []latencyLine) string {
+	table := withoutUntil(tailTable(lines))
+	return table.Markdown() + "\nTimes are in ms. " + table.Note
+}
+
+// withoutUntil drops the column that says where each latency ends, for a page whose text says so.
+func withoutUntil(t benchreport.Table) benchreport.Table {
+	column := slices.Index(t.Columns, "Until")
+	t.Columns = slices.Delete(t.Columns, column, column+1)
+	for i, cells := range t.Rows {
+		t.Rows[i] = slices.Delete(cells, column, column+1)
+	}
+	return t
 }
 
 // tailRatios compares the p50 and p99 of the two brokers with the same client.
@@ -39,8 +65,8 @@ func tailRatios(c comparison, list []*group) benchreport.Table {
 	return t
 }
 
-// tailSummary returns the delivery latency of one node beside Kafka's, with the same client. It returns "" if the run
-// did not measure both brokers.
+// tailSummary returns the delivery latency of one node beside Kafka's, with the same client and at the lowest rate. It
+// returns "" if the run did not measure both brokers.
 func tailSummary(env *Environment, all []latencyLine) string {
 	titles := map[string]string{
 		franzSystem: "MortarMQ, flushing", kafkaFlushSystem: "Kafka, flushing", kafkaSystem: "Kafka, not flushing",
@@ -48,7 +74,8 @@ func tailSummary(env *Environment, all []latencyLine) string {
 	var lines []latencyLine
 	measured := map[string]bool{}
 	for _, l := range all {
-		if title, ok := titles[l.system]; ok && l.row.nodes == 1 && l.Until == benchreport.Delivery {
+		lowest := l.row.nodes == 1 && l.row.job.Rate == float64(tailRates[0])
+		if title, ok := titles[l.system]; ok && lowest && l.Until == benchreport.Delivery {
 			l.System, measured[l.system] = title, true
 			lines = append(lines, l)
 		}
@@ -56,10 +83,10 @@ func tailSummary(env *Environment, all []latencyLine) string {
 	if len(measured) < len(titles) {
 		return ""
 	}
-	t := percentileTable(lines, 50, 99)
-	t.Columns = []string{"Load", "System", "Until", "p50, ms", "p99, ms", ""}
-	return fmt.Sprintf("%s\nBoth brokers have the same client, franz-go, on a machine with %d CPUs.\n%s\n%s",
-		t.Markdown(), env.CPUs, tailExtent(lines), remarkNotes(lines))
+	t := withoutUntil(percentileTable(lines, 50, 99))
+	t.Columns = []string{"Load", "System", "p50, ms", "p99, ms", ""}
+	return fmt.Sprintf("%s\nTimes are from producer to consumer, with franz-go and 1 KiB, on %d CPUs.\n%s",
+		t.Markdown(), env.CPUs, remarkNotes(lines))
 }
 
 // requireExtent returns an error if a line rests on too few turns or messages to be published.

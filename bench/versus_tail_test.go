@@ -40,8 +40,9 @@ func longRun(t *testing.T, rounds int) (samples []Sample) {
 	for system, usual := range map[string]time.Duration{franzSystem: time.Millisecond,
 		kafkaFlushSystem: 2 * time.Millisecond, kafkaSystem: time.Millisecond / 2} {
 		for round := 1; round <= rounds; round++ {
-			h := load.NewHistogram()
+			h, responses := load.NewHistogram(), load.NewHistogram()
 			for i := range 20_000 {
+				load.Record(responses, usual/2)
 				if round == 1 && i%10 == 0 {
 					load.Record(h, 100*usual)
 				} else {
@@ -49,7 +50,8 @@ func longRun(t *testing.T, rounds int) (samples []Sample) {
 				}
 			}
 			s := Sample{Workload: Versus, Variant: "tail-1000", System: system, Size: kib, Round: round,
-				Latency: poolableQuantiles(h), Pauses: probed(t), BusyDisk: system == kafkaSystem && round == 2}
+				PublishLatency: poolableQuantiles(responses),
+				Latency:        poolableQuantiles(h), Pauses: probed(t), BusyDisk: system == kafkaSystem && round == 2}
 			if system == kafkaFlushSystem && round == 1 {
 				s.Pauses = probed(t, scriptedSleep{paused: 200 * time.Millisecond})
 			}
@@ -60,17 +62,18 @@ func longRun(t *testing.T, rounds int) (samples []Sample) {
 }
 
 const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n<!-- begin tail-summary -->\n<!-- end tail-summary -->\n" +
-	"<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
+	"<!-- begin tail-publish -->\n<!-- end tail-publish -->\n<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
 
 func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 	page := updated(t, "perf.md", tailPage, longRun(t, tailTurns))
 	t.Log(page)
 	// The median of the turns' p99s would be 1 ms.
-	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | delivery | 1.00 | 100 | 100 | 100 | 100 |  |",
+	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | 1.00 | 100 | 100 | 100 | 100 |  |",
 		"| 200 | pauses 3.8% |", "| busy disk |", pausesNote, "5 turns and 100,000 messages", "Commit `abc`",
 		"| p50 ms | 0.50 (0.50-0.50) | better |", "| p50 ms | 2.00 (2.00-2.00) | worse |")
-	wantAll(t, section(page, "tail-summary"), "| MortarMQ, flushing | delivery | 1.00 | 100 |",
-		"| Kafka, flushing | delivery | 2.00 | 200 | pauses 3.8% |", "| Kafka, not flushing | delivery | 0.50 | 50.0 |")
+	wantAll(t, section(page, "tail-summary"), "| MortarMQ, flushing | 1.00 | 100 |",
+		"| Kafka, flushing | 2.00 | 200 | pauses 3.8% |", "| Kafka, not flushing | 0.50 | 50.0 |")
+	wantAll(t, section(page, "tail-publish"), "| MortarMQ, franz-go | 0.50 | 0.50 | 0.50 | 0.50 | 0.50 |")
 	wantAll(t, section(page, "kafka"), "the short run")
 }
 

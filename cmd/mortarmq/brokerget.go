@@ -25,8 +25,8 @@ func brokerGet(inv *invocation.Invocation) *cobra.Command {
 		Long: `Send a GET request to one node's admin port and print the response. Unlike curl, it uses the address, CA
 and token of the saved context. It asks the leader, unless --server or --admin names a single node.
 
-The time that a profile takes is added to --timeout. A response may have up to 64 MiB. If /healthz or
-/readyz returns 503, the response is printed and the exit code is 3.`,
+The time that a profile or a latency measurement takes is added to --timeout. A response may have up to
+64 MiB. If /healthz or /readyz returns 503, the response is printed and the exit code is 3.`,
 		Example: `  mortarmq broker get /healthz --server mq1.example
   mortarmq broker get '/metrics?scope=totals'
   mortarmq broker get '/debug/pprof/profile?seconds=10' > cpu.pprof`,
@@ -37,15 +37,18 @@ The time that a profile takes is added to --timeout. A response may have up to 6
 				return exit.Usagef("PATH is %.80q: give a path such as /metrics, and choose the node with --server",
 					args[0])
 			}
-			body, err := admin.New(inv).Get(ctx, route.RequestURI(), profileTime(route))
+			body, err := admin.New(inv).Get(ctx, route.RequestURI(), routeTime(route))
 			return cmp.Or(err, inv.Write(body))
 		}),
 	}
 }
 
-// profileTime returns how long a route is meant to take.
-func profileTime(route *url.URL) time.Duration {
+// routeTime returns how long a route is meant to take.
+func routeTime(route *url.URL) time.Duration {
 	if d, err := time.ParseDuration(route.Query().Get("seconds") + "s"); err == nil && d > 0 {
+		return d
+	}
+	if d, err := time.ParseDuration(route.Query().Get("duration_ms") + "ms"); err == nil && d > 0 {
 		return d
 	}
 	if route.Path == "/debug/pprof/profile" {

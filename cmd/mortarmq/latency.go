@@ -28,10 +28,15 @@ The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers
 steal time. A node that is down or runs an older release is listed as missing. The exit code is 0 whatever the
 cause. The text is for people; scripts use --json.
 
-A batch counts as one publish. CPU is the share of its CPUs that a node used. CPU WAIT adds up the time that
-its threads waited for one, so it can exceed 100%.
+A batch counts as one publish. Delivery begins at the commit, so a message takes about the sum of the two. It
+counts only for consumers that were waiting, not for a backlog.
 
-Any grant suffices. Topics without a grant are not shown.`,
+The stages count each publish, and a node's FLUSH counts each write. ACK is the leader's wait for that follower,
+and ROUND TRIP its latest probe of the link. CPU is the share of its CPUs that a node used. CPU WAIT adds up the
+time that its threads waited for one, so it can exceed 100%.
+
+The five topics whose publishes waited longest in total are listed; name a quiet topic to see it. Any grant
+suffices. Topics without a grant are not shown.`,
 		Example:           "  mortarmq latency\n  mortarmq latency orders --duration 1m --json",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
@@ -92,7 +97,7 @@ func percentileTable(r *diagnosis.LatencyReport) []byte {
 	add("  flush"+scope, r.Stages.Flush)
 	add("  quorum"+scope, r.Stages.Quorum)
 	add("  response"+scope, r.Stages.Response)
-	add("delivery", r.Delivery)
+	add("commit to delivery", r.Delivery)
 	return t.Render()
 }
 
@@ -115,7 +120,7 @@ func nodeLatencyTable(nodes []diagnosis.NodeLatency) []byte {
 }
 
 func topicLatencyTable(topics []diagnosis.TopicLatency) []byte {
-	t := cli.NewTable("TOPIC", "PUBLISHES", "MEAN")
+	t := cli.NewTable("TOPIC", "PUBLISHES", "MEAN IN MS")
 	for _, topic := range topics {
 		t.Add(topic.Name, topic.Publishes, formatLatency(topic.MeanMs))
 	}

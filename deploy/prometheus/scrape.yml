@@ -3,7 +3,7 @@
   # Without params, every topic and group has its own series, which all alerts and panels can use. With thousands of
   # topics, ask for totals, and name the topics that should keep theirs. alerts.yml says what each rule needs.
   # params: {scope: [totals], topic: ['orders.*']}
-  # For the latency histograms of some topics, add to params: latency: ['orders.*']
+  # For the latency histograms of some topics, add to params: latency: [orders, 'payments.*']
   static_configs:
     - targets: ['127.0.0.1:7190']  # for a cluster, list all three nodes
 # For a cluster from mortarmq cluster init, use this job instead, with that command's ca.crt and prometheus.token.
