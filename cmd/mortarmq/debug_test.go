@@ -47,4 +47,14 @@ func TestDebugBundle_TakesWhatAnUnhealthyOlderNodeHas(t *testing.T) {
 	if string(got) != health+"\n" {
 		t.Errorf("health.json is %q: %v", got, err)
 	}
+
+	mux.HandleFunc("/api/v1/latency", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"detail":"too many measurements"}`, http.StatusServiceUnavailable)
+	})
+	var out strings.Builder
+	args := []string{"debug", "bundle", filepath.Join(t.TempDir(), "refused.zip"), "--admin", node.URL}
+	if code := run(t.Context(), args, nil, &out, &out); code != exit.Unreachable ||
+		!strings.Contains(out.String(), "too many measurements") {
+		t.Errorf("with a refused measurement: exit code %d, output:\n%s", code, &out)
+	}
 }

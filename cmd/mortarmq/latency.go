@@ -24,9 +24,9 @@ func latencyCommand(inv *invocation.Invocation) *cobra.Command {
 each node's figures, the cause and its remedy. It sends no messages. One node in --admin is enough, because
 that node asks the others. For a spread topic it covers that node's replica group.
 
-The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers quotas, other programs and
-steal time. A node that is down or runs an older release is listed as missing. The exit code is 0 whatever the
-cause. The text is for people; scripts use --json.
+The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers quotas, other programs, steal
+time and a frozen process. A node that is down or runs an older release is listed as missing. The exit code is 0
+whatever the cause. The text is for people; scripts use --json.
 
 A batch counts as one publish. Delivery begins at the commit, so a message takes about the sum of the two. It
 counts only for consumers that were waiting, not for a backlog.
@@ -35,8 +35,8 @@ The stages count each publish, and a node's FLUSH counts each write. ACK is the 
 and ROUND TRIP its latest probe of the link. CPU is the share of its CPUs that a node used. CPU WAIT adds up the
 time that its threads waited for one, so it can exceed 100%.
 
-The five topics whose publishes waited longest in total are listed; name a quiet topic to see it. Any grant
-suffices. Topics without a grant are not shown.`,
+The five topics whose publishes waited longest in total are listed; name a quiet topic to see it. It needs a
+publish, consume or admin grant on any topic, and shows no topic without one.`,
 		Example:           "  mortarmq latency\n  mortarmq latency orders --duration 1m --json",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),

@@ -19,11 +19,14 @@ const (
 	// minStalledShare is the share of the time in slow flushes from which a disk is slow whatever the percentiles say.
 	// A client that waits for each response adds only one slow publish for each stall.
 	minStalledShare = 0.2
+	// lateAckFactor is how many times the leader's longest flush a follower must take for the leader to be blameless.
+	lateAckFactor = 4
 )
 
 const (
 	diskRemedy = "Check iostat -x 1 for other writers, dmesg for device errors, and a cloud volume's limits and " +
 		"burst credits. 'mortarmq doctor DATA_DIR' measures the disk, and also finds pauses of the whole host."
+	pauseRemedy    = "Look for a frozen container, a suspended or migrated virtual machine, a debugger, or swapping."
 	networkRemedy  = "Check the link for delay and packet loss, and keep the nodes within one region."
 	overloadRemedy = "Publish in batches or at a lower rate, or add CPUs, disk throughput or replica groups. " +
 		"Give quiet topics their own clients, so that they pass the backlog."
@@ -59,7 +62,7 @@ func (e *evidence) conclude() *finding {
 	if e.leader.publish.Count() == 0 {
 		return &finding{cause: CauseNone, summary: "No publish was completed during the measurement."}
 	}
-	if f := cmp.Or(e.findCPUShortage(), e.findSlowQuorum(), e.findSlowDisk(), e.findOverload()); f != nil {
+	if f := cmp.Or(e.findPause(), e.findCPUShortage(), e.findSlowQuorum(), e.findSlowDisk(), e.findOverload()); f != nil {
 		return f
 	}
 	if e.isSlow() {
@@ -79,13 +82,17 @@ func (e *evidence) findOutage() *finding {
 	const remedy = "Check 'mortarmq cluster status', and measure again."
 	switch v := e.leader; {
 	case v == nil && len(e.nodes) < e.nodeCount:
-		return &finding{cause: CauseUnknown, summary: "None of the nodes with figures led throughout.", remedy: remedy}
+		return &finding{cause: CauseUnknown, summary: "None of the nodes with figures led throughout.",
+			remedy: "Start or upgrade the missing nodes; without a majority there is no leader. " + remedy}
 	case v == nil:
 		return &finding{cause: CauseUnknown, summary: "There was no leader, or it changed.", remedy: remedy}
 	case v.writeHangs:
 		return findingAt(CauseDisk, v.nodeID, diskRemedy, "has a disk write that hung throughout the measurement")
 	case v.problem != "":
 		return findingAt(CauseUnknown, v.nodeID, remedy, "is unhealthy: %s", v.problem)
+	case v.topicChanged:
+		return &finding{cause: CauseUnknown, summary: "The topic was deleted or created during the measurement.",
+			remedy: "Measure again."}
 	}
 	return nil
 }
@@ -113,11 +120,25 @@ func alwaysSlow(d stat.Distribution) bool { return quickest(d) >= slow/2 }
 
 // cpuExplainsFlushes reports whether the node's slow flushes may only have waited for a CPU.
 func (v *interval) cpuExplainsFlushes() bool {
-	return !alwaysSlow(v.flush) && v.flush.TimeAbove(slow) <= 2*v.cpu.lost
+	return !alwaysSlow(v.flush) && v.flush.TimeAbove(slow) <= 2*(v.cpu.lost+v.paused)
 }
 
 func (e *evidence) isSlow() bool {
 	return e.publishesAreSlow() || e.leader.delivery.Quantile(0.99) > slow
+}
+
+// pausedWithoutShortage reports whether the node stopped running altogether, and no severe shortage says why.
+func (v *interval) pausedWithoutShortage() bool {
+	s := v.cpu.shortage()
+	return v.paused > 0 && v.cpuExplainsFlushes() && (s == nil || !s.severe)
+}
+
+func (e *evidence) findPause() *finding {
+	v := e.leader
+	if !v.pausedWithoutShortage() {
+		return nil
+	}
+	return findingAt(CauseCPU, v.nodeID, pauseRemedy, "did not run for %s, so requests waited unread", text(v.paused))
 }
 
 // findCPUShortage names a severe shortage even if the latency looks good. While the broker does not run, requests wait
@@ -131,7 +152,8 @@ func (e *evidence) findCPUShortage() *finding {
 	if !s.severe && (!e.isSlow() || v.backlogShare >= standingBacklogShare) {
 		return nil
 	}
-	if f := e.delayingFollower(); f != nil && alwaysSlow(f.acks) {
+	if f := e.delayingFollower(); f != nil &&
+		(alwaysSlow(f.acks) || f.acks.Quantile(0.99) > lateAckFactor*v.flush.Quantile(1)) {
 		return nil
 	}
 	return findingAt(CauseCPU, v.nodeID, s.remedy, "%s", s.phrase)
@@ -175,6 +197,9 @@ func (e *evidence) examineFollower(f *followerInterval) *finding {
 			text(f.roundTrip), e.leader.nodeID)
 	}
 	late := "is a slow follower, with a p99 of " + text(f.acks.Quantile(0.99))
+	if own.pausedWithoutShortage() {
+		return findingAt(CauseFollower, f.nodeID, pauseRemedy, "%s. It did not run for %s", late, text(own.paused))
+	}
 	if s := own.cpu.shortage(); s != nil && own.cpuExplainsFlushes() {
 		return findingAt(CauseFollower, f.nodeID, s.remedy, "%s. It %s", late, s.phrase)
 	}

@@ -8,6 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
+// NoTopic is the TopicID of a reading that names no topic, or one that does not exist.
+const NoTopic = -1
+
 // LatencyCounters is one reading of a node. The counts and times run from the start of its process. Nodes of different
 // releases exchange it, so a field must keep its meaning, and a histogram its buckets.
 type LatencyCounters struct {
@@ -16,7 +19,9 @@ type LatencyCounters struct {
 	Leads     bool   `json:"leads" doc:"Whether the node is the leader or a standalone broker, and accepts writes"`
 	Epoch     uint32 `json:"leader_epoch" doc:"A number that rises with each new leader"`
 	Problem   string `json:"problem,omitempty" doc:"Why the node is unhealthy, if it is"`
+	PausedUs  int64  `json:"paused_us" doc:"The time for which the process did not run, while watch_ms had it counted"`
 
+	TopicID  int               `json:"topic_id" doc:"The id of the topic that is named, or -1 if there is none"`
 	Publish  stat.Distribution `json:"publish" doc:"Publish requests, to the topic if one is named"`
 	Delivery stat.Distribution `json:"delivery" doc:"Deliveries, from the topic if one is named"`
 	Flush    stat.Distribution `json:"flush" doc:"Writes of rounds to this node's disk"`
@@ -39,6 +44,7 @@ type FollowerCounters struct {
 
 // TopicCounters sums up the publish requests to a topic.
 type TopicCounters struct {
+	ID        int    `json:"id" doc:"The topic's id"`
 	Name      string `json:"name" doc:"The topic"`
 	Publishes uint64 `json:"publishes" doc:"The number of requests"`
 	SumUs     uint64 `json:"sum_us" doc:"The sum of their latencies"`
@@ -59,6 +65,10 @@ type interval struct {
 	// leads is set if the node led throughout.
 	leads   bool
 	problem string
+	// paused is the time for which the whole process did not run.
+	paused time.Duration
+	// topicChanged is set if the topic that is named was deleted or created.
+	topicChanged bool
 
 	publish, delivery, flush stat.Distribution
 	stages                   [stat.Stages]stat.Distribution
@@ -85,6 +95,7 @@ func intervalOf(o *Observation) *interval {
 		flush:     since(after.Flush, before.Flush),
 		followers: followersBetween(before.Followers, after.Followers),
 		topics:    topicsBetween(before.Topics, after.Topics),
+		paused:    micros(after.PausedUs - before.PausedUs), topicChanged: before.TopicID != after.TopicID,
 	}
 	v.cpu = after.CPU.Since(before.CPU, v.duration)
 	for i := range v.stages {
@@ -124,12 +135,12 @@ func followersBetween(before, after []FollowerCounters) (list []followerInterval
 
 // topicsBetween returns the topics that had publishes between two readings.
 func topicsBetween(before, after []TopicCounters) (list []TopicCounters) {
-	earlier := make(map[string]TopicCounters, len(before))
+	earlier := make(map[int]TopicCounters, len(before))
 	for _, t := range before {
-		earlier[t.Name] = t
+		earlier[t.ID] = t
 	}
 	for _, t := range after {
-		if e := earlier[t.Name]; e.Publishes <= t.Publishes && e.SumUs <= t.SumUs {
+		if e := earlier[t.ID]; e.Publishes <= t.Publishes && e.SumUs <= t.SumUs {
 			t.Publishes, t.SumUs = t.Publishes-e.Publishes, t.SumUs-e.SumUs
 		}
 		if t.Publishes > 0 {

@@ -116,6 +116,22 @@ var diagnoses = map[string]struct {
 		c.throttle(0, 90)
 	}, CauseCPU, "quota"},
 
+	"a pause that no histogram shows": {1, func(c cluster) { c[0].After.PausedUs = 3e6 }, CauseCPU, "not run for 3000 ms"},
+	"a pause during a flush": {1, func(c cluster) {
+		c[0].After.PausedUs = 3e6
+		c.publishes(events{ms: 200, 3000 * ms: 5})
+		c.flushes(0, events{ms: 200, 3000 * ms: 1})
+	}, CauseCPU, "did not run"},
+	"a quota causes the pauses": {1, func(c cluster) {
+		c[0].After.PausedUs = 3e6
+		c.throttle(0, 90)
+	}, CauseCPU, "quota"},
+
+	"a slow disk beside a pause": {1, func(c cluster) {
+		c[0].After.PausedUs = 3e5
+		c.publishes(events{150 * ms: 1000})
+		c.flushes(0, events{100 * ms: 100})
+	}, CauseDisk, ""},
 	"a slow disk builds a backlog": {1, func(c cluster) {
 		c.backlog()
 		c.flushes(0, events{50 * ms: 200})
@@ -164,6 +180,22 @@ var diagnoses = map[string]struct {
 	"a follower pauses": {3, func(c cluster) {
 		c.acks(1, events{ms: 500, 200 * ms: 500}, 200*ms)
 	}, CauseFollower, "hide"},
+	"both followers stop on busy hosts": {3, func(c cluster) {
+		c.compete(0)
+		c.publishes(events{ms: 220, 600 * ms: 30})
+		c.flushes(0, events{ms: 240, 21 * ms: 3})
+		for id := 1; id <= 2; id++ {
+			c[id].After.PausedUs = 6e5
+			c.acks(id, events{ms: 220, 600 * ms: 8}, ms)
+		}
+	}, CauseFollower, "did not run for 600 ms"},
+	"a starved leader reads acknowledgements late": {3, func(c cluster) {
+		c.compete(0)
+		c.publishes(events{ms: 200, 300 * ms: 50})
+		c.flushes(0, events{ms: 200, 100 * ms: 2})
+		c.acks(1, events{ms: 200, 150 * ms: 8}, ms)
+		c.acks(2, events{ms: 200, 150 * ms: 8}, ms)
+	}, CauseCPU, "Node 0"},
 	"slow links": {3, func(c cluster) {
 		c.publishes(events{42 * ms: 1000})
 		c.flushes(0, events{ms: 1000, 30 * ms: 1})
@@ -206,6 +238,7 @@ var diagnoses = map[string]struct {
 	}, CauseUnknown, ""},
 	"the leader has no figures": {3, func(c cluster) { c[0].Missing = "is old" }, CauseUnknown, "with figures"},
 	"the leader restarted":      {1, func(c cluster) { c[0].After.StartedAt = "later" }, CauseUnknown, ""},
+	"the topic was deleted":     {1, func(c cluster) { c[0].After.TopicID = NoTopic }, CauseUnknown, "deleted"},
 	"an election":               {3, func(c cluster) { c[0].After.Epoch++ }, CauseUnknown, "changed"},
 	"an unhealthy leader":       {1, func(c cluster) { c[0].After.Problem = "read only" }, CauseUnknown, "read only"},
 }
@@ -231,8 +264,8 @@ func TestDiagnose_ReportsOnlyTheInterval(t *testing.T) {
 	leader := &c[0]
 	leader.Before.Publish, leader.After.Publish = earlier, leader.After.Publish.Plus(earlier)
 	leader.Before.Delivery, leader.After.Delivery = earlier, events{ms: 3}.distribution() // a recreated topic
-	leader.Before.Topics = []TopicCounters{{"idle", 5, 9e6}, {"old", 10, 8e6}}
-	leader.After.Topics = []TopicCounters{{"idle", 5, 9e6}, {"old", 12, 8e6 + 3000}, {"new", 4, 8000}}
+	leader.Before.Topics = []TopicCounters{{1, "idle", 5, 9e6}, {2, "old", 10, 8e6}, {3, "new", 1, 10}}
+	leader.After.Topics = []TopicCounters{{1, "idle", 5, 9e6}, {2, "old", 12, 8e6 + 3000}, {4, "new", 4, 8000}}
 
 	r := Diagnose("", watched, c)
 	if r.Cause != CauseNone || r.Publish.Count != 10_000 || r.Publish.MaxMs != 1 || r.Delivery.Count != 3 {

@@ -83,6 +83,7 @@ type NodeLatency struct {
 	CPUWaitPercent      float64 `json:"cpu_wait_percent" doc:"The time that it waited for a CPU, summed over threads"`
 	CPUThrottledPercent float64 `json:"cpu_throttled_percent" doc:"The periods in which a CPU quota stopped it"`
 	CPUStealPercent     float64 `json:"cpu_steal_percent" doc:"Its host's CPU time that the hypervisor withheld"`
+	PausedMs            float64 `json:"paused_ms" doc:"The time for which it did not run at all, in pauses of 200 ms or more"`
 }
 
 // MissingNode is a node without figures.
@@ -153,6 +154,7 @@ func nodeLatencyOf(v, leader *interval) NodeLatency {
 		NodeID: v.nodeID, Leader: v.leads, Flush: percentilesOf(v.flush),
 		CPUUsedPercent: percent(v.cpu.UsedShare), CPUWaitPercent: percent(v.cpu.WaitShare),
 		CPUThrottledPercent: percent(v.cpu.ThrottledShare), CPUStealPercent: percent(v.cpu.StealShare),
+		PausedMs: milliseconds(v.paused),
 	}
 	if leader == nil {
 		return n

@@ -115,7 +115,7 @@ func (a *API) addRoutes() {
 	handle(a, "GET /cluster", "get-cluster", anyGrant, "Show health, replication and totals", a.getCluster)
 	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
 		a.getHistory)
-	handle(a, "GET /latency", "get-latency", anyGrant, "Measure latency on all nodes, and name its cause",
+	handle(a, "GET "+latencyPath, "get-latency", anyGrant, "Measure latency on all nodes, and name its cause",
 		a.latency.watch)
 	handle(a, "GET "+latencyCountersPath, "get-latency-counters", anyGrant, "Show this node's latency counters",
 		a.latency.getCounters)

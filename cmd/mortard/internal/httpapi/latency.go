@@ -26,7 +26,8 @@ const (
 	// readingTimeout is how long another node may take to return its counters.
 	readingTimeout = 3 * time.Second
 
-	latencyCountersPath = "/latency/counters"
+	latencyPath         = "/latency"
+	latencyCountersPath = latencyPath + "/counters"
 )
 
 // LatencySource has a node's latency figures. Its functions wait for none of the broker's loops.
@@ -43,6 +44,7 @@ type latencyWatcher struct {
 	latency *stat.Latency
 	relay   *relay
 	watches connlimit.Shares
+	pauses  pauseMeter
 	// stopping ends when the API closes, so that no watch delays a shutdown.
 	stopping context.Context
 	stop     context.CancelFunc
@@ -57,6 +59,7 @@ func newLatencyWatcher(source LatencySource, latency *stat.Latency, y *relay) *l
 type latencyCountersInput struct {
 	Topic     string `query:"topic" maxLength:"255" doc:"The topic of publish and delivery. Default: all topics"`
 	AllTopics bool   `query:"all_topics" doc:"Add the totals of each topic, if this node leads"`
+	WatchMs   int    `query:"watch_ms" minimum:"0" maximum:"300000" doc:"How long to count pauses of the process from now on"`
 }
 
 func (w *latencyWatcher) getCounters(ctx context.Context, in *latencyCountersInput) (diagnosis.LatencyCounters, error) {
@@ -77,6 +80,8 @@ func checkDescribe(who *caller, op, topic string) error {
 
 func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosis.LatencyCounters {
 	c, registry := w.source.Counters(), w.source.Registry()
+	c.PausedUs = w.pauses.read(w.stopping, time.Duration(in.WatchMs)*time.Millisecond).Microseconds()
+	c.TopicID = diagnosis.NoTopic
 	if in.Topic != "" {
 		c.Publish, c.Delivery = stat.Distribution{}, stat.Distribution{}
 	}
@@ -85,6 +90,7 @@ func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosi
 	}
 	topics := &w.latency.Topics
 	if t, ok := registry.ByName(in.Topic); ok {
+		c.TopicID = int(t.ID)
 		c.Publish, c.Delivery = topics.Publish.Find(t.ID).Load(), topics.Delivery.Find(t.ID).Load()
 	}
 	if !in.AllTopics || !c.Leads {
@@ -93,7 +99,8 @@ func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosi
 	for _, t := range registry.Topics() {
 		if h := topics.Publish.Find(t.ID); h != nil && who.sees(t.Name, "") {
 			d := h.Load()
-			c.Topics = append(c.Topics, diagnosis.TopicCounters{Name: t.Name, Publishes: d.Count(), SumUs: d.Micros})
+			c.Topics = append(c.Topics,
+				diagnosis.TopicCounters{ID: int(t.ID), Name: t.Name, Publishes: d.Count(), SumUs: d.Micros})
 		}
 	}
 	return c
@@ -135,8 +142,7 @@ func (w *latencyWatcher) watch(ctx context.Context, in *latencyInput) (report di
 	}
 	observing.Wait()
 	if ctx.Err() != nil {
-		return report, problem(http.StatusServiceUnavailable,
-			"the measurement ended early: this node is stopping, or the parameter node limited it to 10 s")
+		return report, problem(http.StatusServiceUnavailable, "the measurement ended early: this node is stopping")
 	}
 	return diagnosis.Diagnose(in.Topic, duration, nodes), nil
 }
@@ -146,7 +152,9 @@ func (w *latencyWatcher) observe(
 	ctx context.Context, node int, in *latencyCountersInput, duration time.Duration,
 ) diagnosis.Observation {
 	o := diagnosis.Observation{NodeID: node}
-	o.Before, o.Missing = w.read(ctx, node, in)
+	first := *in
+	first.WatchMs = int(duration.Milliseconds())
+	o.Before, o.Missing = w.read(ctx, node, &first)
 	if o.Missing == "" && ctxtime.Sleep(ctx, duration) == nil {
 		o.After, o.Missing = w.read(ctx, node, in)
 	}
@@ -163,7 +171,9 @@ func (w *latencyWatcher) read(
 	}
 	ctx, cancel := context.WithTimeout(ctx, readingTimeout)
 	defer cancel()
-	query := url.Values{"topic": {in.Topic}, "all_topics": {fmt.Sprint(in.AllTopics)}}
+	query := url.Values{
+		"topic": {in.Topic}, "all_topics": {fmt.Sprint(in.AllTopics)}, "watch_ms": {fmt.Sprint(in.WatchMs)},
+	}
 	target := &http.Request{URL: &url.URL{Path: Prefix + latencyCountersPath, RawQuery: query.Encode()}}
 	response, err := w.relay.call(target.WithContext(ctx), who, node, false, relayedChange{})
 	switch {

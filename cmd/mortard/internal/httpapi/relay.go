@@ -110,7 +110,8 @@ func (y *relay) serve(w http.ResponseWriter, r *http.Request, who *caller) bool 
 		writeProblem(w, refusal)
 		return true
 	}
-	if node == y.Self || node < 0 {
+	// Every node measures the latency of all, and a measurement would hold a relay for minutes.
+	if node == y.Self || node < 0 || r.URL.Path == Prefix+latencyPath {
 		return false
 	}
 	response, err := y.call(r, who, node, asked == leaderNode, relayedChange{})

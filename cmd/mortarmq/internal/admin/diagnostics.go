@@ -95,7 +95,8 @@ func (n *nodeCollector) fetch(ctx context.Context, takes time.Duration, paths ma
 			r, err := n.web.get(ctx, n.web.scheme+"://"+n.Host+path)
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			if err == nil || json.Valid(r.body) { // an unhealthy node describes its state with status 503
+			// An unhealthy node describes its state with status 503, but a refused measurement is no report.
+			if err == nil || (file != latencyFile && json.Valid(r.body)) {
 				n.Files[file] = r.body
 			} else {
 				n.Errors[file] = err

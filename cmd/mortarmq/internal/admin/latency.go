@@ -40,9 +40,16 @@ func (c Client) Latency(ctx context.Context, topic string, duration time.Duratio
 	ctx, cancel := context.WithTimeout(ctx, duration+readingsTime+c.inv.Timeout)
 	defer cancel()
 	r, err := web.get(ctx, web.scheme+"://"+host+latencyPath(topic, duration))
-	if exit.HasCode(err) {
+	var requestErr *url.Error
+	switch {
+	case errors.Is(err, ErrNotFound) && topic != "":
+		return nil, exit.Refusedf("there is no topic %q: 'mortarmq topics list' shows the names", topic)
+	case exit.HasCode(err):
 		return nil, err
-	} else if err != nil {
+	case errors.As(err, &requestErr):
+		return nil, exit.Unreachablef("%s stopped responding during the measurement (%w): measure again, "+
+			"or ask another node with --admin", host, requestErr.Err)
+	case err != nil:
 		return nil, exit.With(exit.Unreachable, err)
 	}
 	report := new(diagnosis.LatencyReport)

@@ -52,7 +52,7 @@ var usages = map[string]usage{
 	"accept-clock":     {tagCluster, "Needs `admin` on `*`. A node with peers responds with 409."},
 
 	"get-latency": {tagCluster, "Needs any grant, on `topic` if that is given. " +
-		"The response comes after `duration_ms`. Every node asks all others, so omit `node`."},
+		"The response comes after `duration_ms`. Every node asks all others, so `node` has no effect."},
 	"get-latency-counters": {tagCluster, "Needs any grant, on `topic` if that is given. " +
 		"`/latency` compares two of these."},
 
