@@ -220,8 +220,7 @@ func (d *deployment) wantReleaseRefused(i int) {
 	refusal := regexp.MustCompile(`layout.json has format 2|replica.mmrs has format version 2`)
 	if d.release != oldest {
 		refusal = regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
-	}
-	if d.release.level >= feature.Import.Level { // it checks the versions of all files first
+		// Such a release may come to the version of an index file first.
 		refusal = regexp.MustCompile(refusal.String() + `|\.mqi has format version 2, .*: upgrade`)
 	}
 	if log := d.Node(i).Log(); !refusal.MatchString(log) {

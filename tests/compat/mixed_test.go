@@ -37,6 +37,13 @@ func TestMixedCluster_KeepsEveryKindOfStateWhenTheLeaderChanges(t *testing.T) {
 // lead makes a node the leader. A transfer is refused while its target is catching up.
 func (d *deployment) lead(i int) {
 	d.t.Helper()
+	switch leader := d.Leader(); {
+	case leader == i:
+		return
+	case d.Nodes[leader].Binary == oldest.mortard:
+		d.electInsteadOf(i, leader)
+		return
+	}
 	await.Until(d.t, "the node leads", func() error {
 		if r := d.cli(current, "leader transfer "+strconv.Itoa(i)); r.code != 0 {
 			return errors.New(r.stderr)
@@ -44,6 +51,23 @@ func (d *deployment) lead(i int) {
 		return nil
 	})
 	d.awaitHealthy()
+}
+
+// electInsteadOf replaces a leader that cannot transfer its leadership. The third node misses a write, so that only node
+// i can win the election.
+func (d *deployment) electInsteadOf(i, leader int) {
+	d.t.Helper()
+	third := 0 + 1 + 2 - i - leader
+	d.Stop(third)
+	d.cli(current, "topics create election --partitions 1").output(d.t)
+	d.Stop(leader)
+	d.Launch(third)
+	d.AwaitHealthy(i, third)
+	d.Launch(leader)
+	d.awaitHealthy()
+	if got := d.Leader(); got != i {
+		d.t.Fatalf("node %d leads instead of node %d", got, i)
+	}
 }
 
 var rejectedFrame = regexp.MustCompile(`event=peer\.disconnected .* error=.*(frame|lane|bytes).*`)
