@@ -167,7 +167,7 @@ var refusals = []refusal{
 	{http.StatusBadRequest, nil, "The body is missing or not valid JSON, or the operation takes none."},
 	{http.StatusUnauthorized, nil, "The token is missing or not valid."},
 	{http.StatusForbidden, nil, "The token lacks a grant, or the request's Host, Origin or address is not allowed."},
-	{http.StatusNotFound, operation.namesResource, "The topic, group, partition or message does not exist."},
+	{http.StatusNotFound, operation.needsResource, "The topic, group, partition or message does not exist."},
 	{http.StatusConflict, operation.namesResource, "The request conflicts with the current state: the topic or group " +
 		"exists with other settings, a receipt has expired, or the cluster or a client lacks a feature."},
 	{http.StatusRequestEntityTooLarge, operation.takesBody, "The body has 4 MiB or more, or over 50,000 JSON values."},
@@ -212,6 +212,9 @@ func operationsOf(document object) iter.Seq[operation] {
 func (op operation) id() string { return op.object["operationId"].(string) }
 
 func (op operation) namesResource() bool { return strings.Contains(op.path, "{") }
+
+// needsResource reports whether the operation fails for an absent topic, group, partition or message.
+func (op operation) needsResource() bool { return op.namesResource() || op.id() == "get-latency" }
 
 func (op operation) takesBody() bool { return op.at("requestBody") != nil }
 
