@@ -37,11 +37,10 @@ func TestMixedCluster_KeepsEveryKindOfStateWhenTheLeaderChanges(t *testing.T) {
 // lead makes a node the leader. A transfer is refused while its target is catching up.
 func (d *deployment) lead(i int) {
 	d.t.Helper()
-	switch leader := d.Leader(); {
-	case leader == i:
-		return
-	case d.Nodes[leader].Binary == oldest.mortard:
-		d.electInsteadOf(i, leader)
+	if leader := d.Leader(); d.Nodes[leader].Binary == oldest.mortard {
+		if leader != i {
+			d.electInsteadOf(i, leader)
+		}
 		return
 	}
 	await.Until(d.t, "the node leads", func() error {
