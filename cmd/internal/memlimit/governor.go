@@ -3,6 +3,7 @@ package memlimit
 import (
 	"context"
 	"log/slog"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -19,29 +20,41 @@ const (
 	minClientDivisor = 4
 	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
 	headroomDivisor = 3
+
+	// A collection occupies every CPU for tens of milliseconds, and with Go's default a small heap needs one every few
+	// thousand requests. So the garbage may reach 1/garbageDivisor of the heap's limit, up to maxGarbageBytes.
+	garbageDivisor  = 8
+	maxGarbageBytes = 128 * mib
+	// Go applies its percentage to at least goMinHeapBytes.
+	goMinHeapBytes = 4 * mib
 )
 
 // Governor applies a Plan to the running process. State that grows with the data, such as topics and ids, has no
 // budget. So after each garbage collection the governor measures it, and makes space: first the budgets shrink, and then
-// Go's soft limit rises.
+// Go's soft limit rises. While the live heap is small, it makes collections less frequent.
 type Governor struct {
 	// Pool is the memory that the budgets share.
 	Pool *budget.Pool
 
 	log          *slog.Logger
 	setSoftLimit func(int64) int64 // nil if GOMEMLIMIT is set
+	setGCPercent func(int) int     // nil if GOGC is set
 
 	mu        sync.Mutex
 	plan      Plan
 	softLimit int64
+	gcPercent int
 	warned    bool
 }
 
-// Govern applies a plan until ctx ends. It leaves Go's soft limit alone if keepSoftLimit is set.
-func Govern(ctx context.Context, plan Plan, keepSoftLimit bool, log *slog.Logger) *Governor {
+// Govern applies a plan until ctx ends. It does not override GOMEMLIMIT or GOGC.
+func Govern(ctx context.Context, plan Plan, log *slog.Logger) *Governor {
 	g := &Governor{Pool: budget.NewPool(plan.ClientBytes, log), log: log}
-	if !keepSoftLimit {
+	if os.Getenv("GOMEMLIMIT") == "" {
 		g.setSoftLimit = debug.SetMemoryLimit
+	}
+	if os.Getenv("GOGC") == "" {
+		g.setGCPercent = debug.SetGCPercent
 	}
 	g.SetPlan(plan)
 	g.awaitCollection(ctx)
@@ -76,7 +89,7 @@ func (g *Governor) awaitCollection(ctx context.Context) {
 	}, ctx)
 }
 
-// adjust fits the budgets and the soft limit to the live memory.
+// adjust fits the budgets, the soft limit and the pace of collections to the live memory.
 func (g *Governor) adjust(live int64) {
 	p := &g.plan
 	state := max(live-g.Pool.Used(), 0)
@@ -87,6 +100,10 @@ func (g *Governor) adjust(live int64) {
 		g.softLimit = wanted
 		g.setSoftLimit(wanted)
 	}
+	if percent := gcPercentFor(live, p.HeapBytes); g.setGCPercent != nil && percent != g.gcPercent {
+		g.gcPercent = percent
+		g.setGCPercent(percent)
+	}
 
 	if state > p.HeapBytes && !g.warned {
 		g.warned = true
@@ -96,6 +113,12 @@ func (g *Governor) adjust(live int64) {
 	} else if state < p.HeapBytes/2 {
 		g.warned = false
 	}
+}
+
+// gcPercentFor returns the GOGC for a live heap. It is a multiple of 100, because each change stops the world.
+func gcPercentFor(live, heapLimit int64) int {
+	garbage := min(heapLimit/garbageDivisor, maxGarbageBytes)
+	return 100 * int(max(garbage/max(live, goMinHeapBytes), 1))
 }
 
 // LiveBytes returns the memory of Go's runtime that the last collection could not free.

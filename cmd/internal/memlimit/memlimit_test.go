@@ -2,10 +2,11 @@ package memlimit
 
 import (
 	"bytes"
-	"context"
 	"log/slog"
 	"math"
 	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
 	"strings"
 	"testing"
 
@@ -99,10 +100,10 @@ func TestGovernor_MakesSpaceForTheBrokersState(t *testing.T) {
 }
 
 func TestGovern_FollowsEachCollection(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
+	t.Setenv("GOMEMLIMIT", "off")
+	t.Setenv("GOGC", "100")
 	plan := Plan{HeapBytes: 100 * mib, ClientBytes: 40 * mib}
-	g := Govern(ctx, plan, true, slog.New(slog.DiscardHandler))
+	g := Govern(t.Context(), plan, slog.New(slog.DiscardHandler))
 	sizeAfterCollection := func() int64 {
 		runtime.GC()
 		return g.Pool.Size()
@@ -111,4 +112,41 @@ func TestGovern_FollowsEachCollection(t *testing.T) {
 	await.Equal(t, "the pool beside much state", plan.ClientBytes/minClientDivisor, sizeAfterCollection)
 	runtime.KeepAlive(state)
 	await.Equal(t, "the pool after the state is freed", plan.ClientBytes, sizeAfterCollection)
+}
+
+func TestGovernor_CollectsASmallHeapLessOften(t *testing.T) {
+	for _, c := range []struct {
+		heapLimitMiB, liveMiB int64
+		percent               int
+	}{
+		{3416, 0, 3200}, {3416, 24, 500}, {3416, 64, 200}, {3416, 65, 100}, {3416, 5000, 100},
+		{332, 10, 400}, {332, 24, 100}, {64, 4, 200}, {64, 10, 100},
+	} {
+		var set []int
+		g := &Governor{
+			Pool: budget.NewPool(0, nil), log: slog.New(slog.DiscardHandler), plan: Plan{HeapBytes: c.heapLimitMiB * mib},
+			setGCPercent: func(n int) int { set = append(set, n); return 0 },
+		}
+		g.adjust(c.liveMiB * mib)
+		g.adjust(c.liveMiB * mib)
+		if len(set) != 1 || set[0] != c.percent {
+			t.Errorf("%+v: GOGC was set to %v", c, set)
+		}
+	}
+}
+
+func TestGovern_DoesNotOverrideGOGC(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "off")
+	defer debug.SetGCPercent(debug.SetGCPercent(50))
+	for _, variable := range []string{"50", ""} {
+		t.Setenv("GOGC", variable)
+		t.Run("GOGC="+variable, func(t *testing.T) {
+			Govern(t.Context(), New(largeHost, Settings{}, 1), slog.New(slog.DiscardHandler))
+			samples := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+			metrics.Read(samples)
+			if percent := samples[0].Value.Uint64(); (percent == 50) != (variable == "50") {
+				t.Errorf("the collector's percentage is %d", percent)
+			}
+		})
+	}
 }

@@ -23,7 +23,7 @@ type memory struct {
 
 func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory {
 	plan := c.MemoryPlan()
-	m := &memory{Governor: memlimit.Govern(ctx, plan, config.HasGoMemoryLimit(), log), log: log}
+	m := &memory{Governor: memlimit.Govern(ctx, plan, log), log: log}
 	// A session is its caller's connection, and a limit that the user did not set refuses no connection.
 	sessions := budget.Fixed
 	if plan.Source == memlimit.FromSetting {

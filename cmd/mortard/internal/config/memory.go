@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"math"
-	"os"
 	"runtime/debug"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
@@ -18,9 +17,6 @@ var goLimitAtStart = func() int64 {
 	}
 	return 0
 }()
-
-// HasGoMemoryLimit reports whether the environment sets Go's soft limit, or turns it off.
-func HasGoMemoryLimit() bool { return os.Getenv("GOMEMLIMIT") != "" }
 
 // maxMemoryLimitBytes keeps the plan's arithmetic from overflowing.
 const maxMemoryLimitBytes = 1 << 50

@@ -2,7 +2,6 @@ package rocketmq
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
@@ -22,9 +21,6 @@ const (
 	maxCallTime = 30 * time.Second
 	// responseTime is how long before the client's deadline a call gives up, so that the client learns why.
 	responseTime = 200 * time.Millisecond
-	// A call leaves about 10 KiB of garbage, and the broker's live heap is only a few MiB, so the collector would run
-	// every few hundred calls. ballastBytes of memory that is never touched let that much more garbage gather first.
-	ballastBytes = 32 << 20
 )
 
 // handler serves a call. An error becomes the Status of a response, unless it is a gRPC status.
@@ -70,12 +66,10 @@ func timeLeft(ctx context.Context, limit, margin time.Duration) time.Duration {
 
 // dispatcher admits calls and reports their errors.
 type dispatcher struct {
-	usable    func() error
-	counters  *counters
-	log       *warnings
-	calls     connlimit.Shares
-	ballast   []byte // nil until a client has logged in
-	firstCall sync.Once
+	usable   func() error
+	counters *counters
+	log      *warnings
+	calls    connlimit.Shares
 }
 
 // service describes every call of the protocol as a stream. On the wire that makes no difference, but gRPC would read
@@ -118,7 +112,6 @@ func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 			"node's %d: retry later", who.User(), held, maxCalls)
 	}
 	defer d.calls.Release(who.User())
-	d.firstCall.Do(func() { d.ballast = make([]byte, ballastBytes) })
 	return serve(&call{who, stream, newRequestReader(stream.Context(), who, d.counters, d.log)})
 }
 
