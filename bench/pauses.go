@@ -6,8 +6,11 @@ import "slices"
 // well below 1, because the probe misses the start of each pause, and the broker has a queue to clear after it.
 const explainedShare = 0.5
 
-// noisyPercent is the share of the time from which pauses delay enough messages to reach the p99.
+// noisyPercent is the share of the time from which the host delays enough messages to reach the p99.
 const noisyPercent = 1
+
+// minStolenSeconds is five ticks of /proc/stat.
+const minStolenSeconds = 0.05
 
 // Pauses are the times during which the machine did not run a thread that was due, although no other was in its way.
 type Pauses struct {
@@ -61,6 +64,22 @@ func (p *Pauses) explain(p99 float64) bool {
 	return p99 > 0 && p.idealP99() >= explainedShare*p99
 }
 
-// noisy reports whether the pauses must have raised a p99, by however little. A host that withholds this much CPU time
-// may also delay the virtual disk and the other CPUs, which the probe does not see.
-func (p *Pauses) noisy() bool { return p.lostPercent() >= noisyPercent }
+// steal is the CPU time that the machine wanted, and the part of it that the host gave to others, in seconds. It covers
+// every CPU and the shortest delays, both of which the probe misses.
+type steal struct{ wanted, stolen float64 }
+
+// add counts a turn, if its CPU time is known.
+func (s *steal) add(c *CPUSplit) {
+	if c != nil {
+		s.wanted += c.sum() - c.Idle
+		s.stolen += c.Stolen
+	}
+}
+
+// percent returns the stolen share. The kernel counts in ticks, so a few of them mean nothing.
+func (s *steal) percent() float64 {
+	if s.stolen < minStolenSeconds {
+		return 0
+	}
+	return 100 * s.stolen / s.wanted
+}

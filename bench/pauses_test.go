@@ -77,6 +77,28 @@ func TestPauses_ExplainOnlyAStallThatTheProbeShared(t *testing.T) {
 	}
 }
 
+func TestSteal_MarksALineAsNoisy(t *testing.T) {
+	for name, tt := range map[string]struct {
+		turns []CPUSplit
+		want  string
+	}{
+		"a quiet host":            {[]CPUSplit{{BrokerUser: 20, Idle: 20, Stolen: 0.1}}, ""},
+		"one turn is disturbed":   {[]CPUSplit{{BrokerUser: 19, Stolen: 1}, {BrokerUser: 20}}, "noisy 2.5%"},
+		"idle CPUs do not dilute": {[]CPUSplit{{BrokerUser: 19, Idle: 1260, Stolen: 1}}, "noisy 5.0%"},
+		"a tick in a short turn":  {[]CPUSplit{{BrokerUser: 0.2, Idle: 2, Stolen: 0.01}}, ""},
+	} {
+		var samples []Sample
+		for i, cpu := range tt.turns {
+			s := stalledTurn(kafkaSystem, i+1, 200*time.Millisecond, probed(t))
+			s.CPU = &cpu
+			samples = append(samples, s)
+		}
+		if got := latencyLines(groups(samples))[0].remark(); got != tt.want {
+			t.Errorf("%s: the remark is %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
 func TestPauses_IdealP99MatchesASimulatedServer(t *testing.T) {
 	const step = 10 // µs between messages
 	for seed := range uint64(20) {

@@ -110,7 +110,7 @@ func (c *comparison) table(list []*group) benchreport.Table {
 	return t
 }
 
-// verdict also withholds a lead in the tail if the machine's pauses may have raised the other system's p99.
+// verdict also withholds a lead in the tail if the machine may have raised the other system's p99.
 func (f *figure) verdict(ratio pairedRatio, ours, theirs *group) string {
 	verdict := qualify(ratio.verdict(f.good), ours, theirs)
 	if verdict != better || (f.name != p99Figure && f.name != p999Figure) {

@@ -14,7 +14,7 @@ const (
 	pausesText   = "pauses"
 	pausesNote   = `"pauses" says that the machine's pauses can explain the p99, and gives their share of the time.`
 	noisyText    = "noisy"
-	noisyNote    = `"noisy" gives the share of the time for which the machine paused, too briefly to explain the p99.`
+	noisyNote    = `"noisy" gives the share of the time that the host took, in short pauses or as CPU steal.`
 	coldText     = "not warm"
 	coldNote     = `"not warm" says that the broker was still getting faster when its warm-up ended.`
 	busyDiskText = "busy disk"
@@ -31,6 +31,7 @@ type latencyLine struct {
 	// messages is 0 for saved results that have no histograms.
 	messages int64
 	pauses   Pauses
+	steal    steal
 	busyDisk bool
 	cold     bool
 }
@@ -38,8 +39,12 @@ type latencyLine struct {
 // paused reports whether the machine's pauses can explain the line's p99.
 func (l *latencyLine) paused() bool { return l.pauses.explain(l.At(99)) }
 
-// noisy reports whether the pauses were frequent, but cannot explain the p99.
-func (l *latencyLine) noisy() bool { return l.pauses.noisy() && !l.paused() }
+// noisePercent returns the share of the time that the host withheld, by the measure that saw more of it.
+func (l *latencyLine) noisePercent() float64 { return max(l.pauses.lostPercent(), l.steal.percent()) }
+
+// noisy reports whether the host must have raised the p99, by however little, although no pauses explain it. A host that
+// withholds this much CPU time may also delay the virtual disk.
+func (l *latencyLine) noisy() bool { return l.noisePercent() >= noisyPercent && !l.paused() }
 
 func (l *latencyLine) remark() string {
 	var remarks []string
@@ -50,7 +55,7 @@ func (l *latencyLine) remark() string {
 		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", pausesText, l.pauses.lostPercent()))
 	}
 	if l.noisy() {
-		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", noisyText, l.pauses.lostPercent()))
+		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", noisyText, l.noisePercent()))
 	}
 	if l.cold {
 		remarks = append(remarks, coldText)
@@ -70,6 +75,7 @@ func (g *group) pooledLatency(of func(*Sample) *Quantiles) (l latencyLine) {
 		if q := of(s); q != nil {
 			turns = append(turns, q)
 		}
+		l.steal.add(s.CPU)
 		l.busyDisk = l.busyDisk || s.BusyDisk
 		l.cold = l.cold || s.Unsteady
 	}
