@@ -165,7 +165,8 @@ func (c *backupCut) readManifestOrSnapshot(item uint32, offset uint64) ([]byte, 
 }
 
 // readRecords returns as many records of the partition c.partitions[item] as fit in one response. The parameter from is
-// a sequence in the first record to return. Records that were published after the cut are left out.
+// a sequence in the first record to return. Records that were published after the cut are left out. If the reads are
+// slow, it returns fewer records, because a request that timed out would start again at the same record.
 func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
 	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
@@ -176,7 +177,7 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 		if err != nil {
 			return nil, err
 		}
-		if full {
+		if deadline, ok := ctx.Deadline(); full || ok && time.Until(deadline) < backupTimeout/2 {
 			break
 		}
 	}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"path/filepath"
@@ -147,6 +148,34 @@ func TestBackup_DeletionHeldUntilARestartIsFinishedByRecovery(t *testing.T) {
 	defer mustClose(t, mustOpen(t, o))
 	waitForTopicDirs(t, o)
 }
+
+func TestBackup_RespondsWithFewerRecordsWhenItsTimeRunsOut(t *testing.T) {
+	e, p, topic := backupEngine(t)
+	for range 4 {
+		published := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, segmentReadBytes/2)})
+		flush(p.in)
+		if _, err := p.result(published); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut, err := e.takeBackupCut(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, err := cut.readRecords(t.Context(), e, 0, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	some, err := cut.readRecords(almostExpired{t.Context()}, e, 0, 1)
+	if err != nil || len(some) == 0 || len(some) >= len(all) || !bytes.HasPrefix(all, some) {
+		t.Errorf("got %d of %d bytes, want the first read's: %v", len(some), len(all), err)
+	}
+}
+
+// almostExpired is a context that always has one more second.
+type almostExpired struct{ context.Context }
+
+func (almostExpired) Deadline() (time.Time, bool) { return time.Now().Add(time.Second), true }
 
 func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 	e, p, _ := backupEngine(t)
