@@ -177,7 +177,7 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 		if err != nil {
 			return nil, err
 		}
-		if deadline, ok := ctx.Deadline(); full || ok && time.Until(deadline) < backupTimeout/2 {
+		if deadline, ok := ctx.Deadline(); full || (ok && time.Until(deadline) < backupTimeout/2) {
 			break
 		}
 	}
