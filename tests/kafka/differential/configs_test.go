@@ -116,6 +116,7 @@ func incrementalAlterConfigs(r *run) {
 		list := pick(r, "cleanup.policy", "cleanup.policy", "cleanup.policy", "retention.ms")
 		resource.Configs = []change{{Name: list, Op: op, Value: new(pick(r, "compact", "delete"))}}
 		situation = "list operation"
+		r.respellPolicy(name)
 	case n < 7:
 		// A limit changes under running producers.
 		t := pick(r, r.topics...)
@@ -137,6 +138,38 @@ func incrementalAlterConfigs(r *run) {
 		r.awaitMetadata()
 		r.describeTopicConfigs(resource.ResourceName)
 	}
+}
+
+// respellPolicy removes any space from a topic's cleanup.policy, since Kafka's list operations take it for a part of the
+// item. subtractAfterSpace compares that case.
+func (r *run) respellPolicy(topic string) {
+	const both = "delete,compact"
+	for _, c := range r.describePolicy(topic, "") {
+		if *c.Value == both {
+			r.editPolicy(topic, kmsg.IncrementalAlterConfigOpSet, both)
+		}
+	}
+}
+
+func (r *run) subtractAfterSpace() {
+	topic := r.scratchTopic(map[string]string{"cleanup.policy": "delete, compact"}).name
+	r.editPolicy(topic, kmsg.IncrementalAlterConfigOpSubtract, "compact")
+	r.describePolicy(topic, subtractedAfterSpace)
+}
+
+func (r *run) editPolicy(topic string, op kmsg.IncrementalAlterConfigOp, value string) {
+	r.ask(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "cleanup.policy", Op: op, Value: &value}},
+	}}})
+	r.awaitMetadata()
+}
+
+func (r *run) describePolicy(topic, situation string) []kmsg.DescribeConfigsResponseResourceConfig {
+	resp := r.askIn(situation, &kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"cleanup.policy"}},
+	}})
+	return resp.(*kmsg.DescribeConfigsResponse).Resources[0].Configs
 }
 
 func (r *run) describeTopicConfigs(name string) {

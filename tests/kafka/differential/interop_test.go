@@ -228,6 +228,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.fetchInSession()
 		r.lookUpOddTimestamps()
 		r.overtakeInSession()
+		r.subtractAfterSpace()
 	}
 }
 

@@ -22,6 +22,7 @@ const (
 	sharedFetchLimit        = "small limit for several partitions"
 	shortSessionTimeout     = "short session timeout"
 	smallFetchLimit         = "small limit"
+	subtractedAfterSpace    = "subtracted after a space"
 	transactionalBatch      = "transactional batch"
 	withoutReport           = "without a report of partitions"
 	zstdInOldVersion        = "zstd in an old version"
@@ -255,6 +256,16 @@ var known = []knownDifference{
 				kafka: `"(FALSE|delete, compact| 86400000 )"`, ours: `"(false|delete,compact|86400000)"`,
 			},
 		},
+	},
+	{
+		what:   "Subtracting `compact` from a `cleanup.policy` of `delete, compact`",
+		kafka:  "reports success but keeps the item, because of the space",
+		ours:   "removes the item",
+		reason: "Both brokers describe that policy without the space, so a client cannot tell that it is there.",
+		patterns: []pattern{{
+			api: "DescribeConfigs", situation: subtractedAfterSpace, field: configsField + `\[cleanup.policy\].Value`,
+			kafka: `"delete,compact"`, ours: `"delete"`,
+		}},
 	},
 	{
 		what:   "The default of `retention.ms`",
