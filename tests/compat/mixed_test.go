@@ -34,14 +34,21 @@ func TestMixedCluster_KeepsEveryKindOfStateWhenTheLeaderChanges(t *testing.T) {
 	})
 }
 
-// lead makes a node the leader. A transfer is refused while its target is catching up.
+// maxForcedElections bounds the elections that lead holds for one node.
+const maxForcedElections = 20
+
+// lead makes a node the leader. A transfer is refused while its target is catching up. The oldest release has no
+// transfer, so elections are repeated until the node wins one.
 func (d *deployment) lead(i int) {
 	d.t.Helper()
-	if leader := d.Leader(); d.Nodes[leader].Binary == oldest.mortard {
-		if leader != i {
-			d.electInsteadOf(i, leader)
+	for elections := 0; d.Nodes[d.Leader()].Binary == oldest.mortard; elections++ {
+		if d.Leader() == i {
+			return
 		}
-		return
+		if elections == maxForcedElections {
+			d.t.Fatalf("node %d won none of %d elections", i, elections)
+		}
+		d.forceElection(i)
 	}
 	await.Until(d.t, "the node leads", func() error {
 		if r := d.cli(current, "leader transfer "+strconv.Itoa(i)); r.code != 0 {
@@ -52,21 +59,19 @@ func (d *deployment) lead(i int) {
 	d.awaitHealthy()
 }
 
-// electInsteadOf replaces a leader that cannot transfer its leadership. The third node misses a write, so that only node
-// i can win the election.
-func (d *deployment) electInsteadOf(i, leader int) {
+// forceElection replaces the leader with one of its followers. The favorite usually wins: after its restart it supports
+// nobody for a lease, and it then campaigns while the other follower is backing off. Making the other one miss a write
+// would not exclude it, because a winner fetches what it lacks.
+func (d *deployment) forceElection(favorite int) {
 	d.t.Helper()
-	third := 0 + 1 + 2 - i - leader
-	d.Stop(third)
-	d.cli(current, "topics create election --partitions 1").output(d.t)
+	leader := d.Leader()
+	third := 0 + 1 + 2 - favorite - leader
+	d.Stop(favorite)
 	d.Stop(leader)
-	d.Launch(third)
-	d.AwaitHealthy(i, third)
+	d.Launch(favorite)
+	d.AwaitHealthy(favorite, third)
 	d.Launch(leader)
 	d.awaitHealthy()
-	if got := d.Leader(); got != i {
-		d.t.Fatalf("node %d leads instead of node %d", got, i)
-	}
 }
 
 var rejectedFrame = regexp.MustCompile(`event=peer\.disconnected .* error=.*(frame|lane|bytes).*`)
