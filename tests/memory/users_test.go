@@ -139,7 +139,9 @@ func (u kafkaUser) publish(ctx context.Context, topic string, values ...[]byte) 
 func (u kafkaUser) consume(ctx context.Context, topic, group string, handle func([]byte) bool) error {
 	opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(10 << 20)}
 	if u.share {
-		opts = append(opts, kgo.ShareGroup(group))
+		// franz-go drops a ShareFetch 5 s after its longest wait, which costs the records an attempt. A slow link needs
+		// more time than the default leaves.
+		opts = append(opts, kgo.ShareGroup(group), kgo.FetchMaxWait(await.Limit))
 	}
 	c, err := u.connect(opts...)
 	if err != nil {
