@@ -428,7 +428,8 @@ soak-long: build console-deps $(APIDIFF) ## run the release guard with every rel
 	go test $(SOAK_FLAGS) -v -tags=$(TAGS) -run '^TestSoakCause_' ./tests/latency # alone, because it needs an idle machine
 
 soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills
-	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' ./...
+	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' -skip '^TestSoakCosts' ./...
+	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoakCosts' ./costs # alone, because it compares times
 
 soak-variants: build build-plain cross ## build and test without io_uring, and build for other systems
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
