@@ -294,7 +294,7 @@ ring-plain:
 
 # The packages in which most goroutines share state. The engine's loops meet the race detector in process-race.
 RACE_UNITS := ./client ./client/internal/link ./net/client ./net/peer ./net/kafka ./net/kafka/internal/groups \
-	./cmd/mortard/internal/gateway ./ring
+	./cmd/mortard/internal/gateway ./internal/budget ./ring
 
 race: build ## run the unit tests of the most concurrent packages with the race detector (needs gcc)
 	$(WITH_CGO) $(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)

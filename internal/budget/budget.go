@@ -51,7 +51,8 @@ type Budget struct {
 // New returns an unused budget in a pool, which may be nil. Operators see its name.
 func New(pool *Pool, name string, kind Kind, limits Limits) *Budget {
 	b := &Budget{pool: pool, limits: limits, holders: map[*Account]struct{}{}}
-	b.share = pool.Open(Spec{Name: name, Kind: kind, Max: limits.Shared, Describe: b.describe})
+	b.share = &Share{pool: pool, spec: Spec{Name: name, Kind: kind, Max: limits.Shared, Describe: b.describe}}
+	pool.add(b.share) // last, because describe reads b.share
 	return b
 }
 

@@ -62,12 +62,18 @@ func (p *Pool) Used() int64 {
 // Open returns an unused share.
 func (p *Pool) Open(spec Spec) *Share {
 	s := &Share{spec: spec, pool: p}
-	if p != nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.shares = append(p.shares, s)
-	}
+	p.add(s)
 	return s
+}
+
+// add lists a share. From then on, any goroutine may describe it.
+func (p *Pool) add(s *Share) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.shares = append(p.shares, s)
 }
 
 // Usage describes the open shares, in the order of their opening.

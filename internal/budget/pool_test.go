@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -151,4 +152,24 @@ func runRandomJobs(r *rand.Rand) error {
 		return fmt.Errorf("%d bytes were not returned", p.Used())
 	}
 	return nil
+}
+
+// The admin port lists the budgets while the listeners still open theirs.
+func TestPool_ListsABudgetOnlyWhenItIsComplete(t *testing.T) {
+	for range 200 {
+		p := NewPool(1<<20, nil)
+		listed := make(chan []Usage)
+		go func() {
+			var list []Usage
+			for len(list) == 0 {
+				list = p.Usage()
+				runtime.Gosched()
+			}
+			listed <- list
+		}()
+		New(p, "test", Elastic, Limits{Shared: 100, Reserve: 10})
+		if got, want := (<-listed)[0], (Usage{Name: "test", Limit: 110}); got != want {
+			t.Fatalf("got %+v, want %+v", got, want)
+		}
+	}
 }

@@ -26,7 +26,8 @@ type Spec struct {
 	Kind Kind
 	// Max is the limit in bytes while the pool has plenty.
 	Max int64
-	// Describe, if set, adds what only the share's owner knows, such as the largest holder. Any goroutine may call it.
+	// Describe, if set, adds what only the share's owner knows, such as the largest holder. Any goroutine may call it,
+	// even before Pool.Open has returned.
 	Describe func(*Usage)
 }
 
