@@ -37,12 +37,7 @@ func (h *Heap) get(size int) []byte {
 		list[len(list)-1] = nil
 		h.free[class] = list[:len(list)-1]
 	} else {
-		mem = make([]byte, size)
-		if blockOffset(mem) != 0 { // Go's allocator does not guarantee the alignment
-			mem = make([]byte, size+BlockSize)
-			mem = mem[BlockSize-blockOffset(mem):]
-		}
-		mem = mem[:size:size]
+		mem = makeAligned(size)
 	}
 	h.inUse[class] = append(h.inUse[class], mem)
 	return mem
@@ -57,6 +52,16 @@ func (h *Heap) put(mem []byte) {
 	i := slices.IndexFunc(h.inUse[class], func(o []byte) bool { return unsafe.SliceData(o) == first })
 	h.inUse[class] = slices.Delete(h.inUse[class], i, i+1)
 	h.free[class] = append(h.free[class], mem)
+}
+
+// makeAligned allocates size bytes of block-aligned memory on Go's heap.
+func makeAligned(size int) []byte {
+	mem := make([]byte, size)
+	if blockOffset(mem) != 0 { // Go's allocator does not guarantee the alignment
+		mem = make([]byte, size+BlockSize)
+		mem = mem[BlockSize-blockOffset(mem):]
+	}
+	return mem[:size:size]
 }
 
 // blockOffset returns the address of mem modulo BlockSize.

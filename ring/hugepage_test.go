@@ -5,6 +5,14 @@ import (
 	"unsafe"
 )
 
+// alignment returns the alignment of a slab of at least minPieceBytes. Builds with the race detector use no huge pages.
+func alignment(size int) uintptr {
+	if raceBuild {
+		return BlockSize
+	}
+	return uintptr(min(size, hugePageSize))
+}
+
 // Pieces of every size share pages, never memory, and a page goes back when the last piece of it does.
 func TestPool_PiecesShareHugePages(t *testing.T) {
 	p := NewPool(64 << 20)
@@ -13,7 +21,8 @@ func TestPool_PiecesShareHugePages(t *testing.T) {
 	for _, size := range []int{64 << 10, 1 << 20, 128 << 10, 512 << 10, 256 << 10} {
 		s := slab(t, p, size)
 		used += size
-		if addr := uintptr(unsafe.Pointer(unsafe.SliceData(s.Bytes()))); len(s.Bytes()) != size || addr%uintptr(size) != 0 {
+		addr := uintptr(unsafe.Pointer(unsafe.SliceData(s.Bytes())))
+		if len(s.Bytes()) != size || addr%alignment(size) != 0 {
 			t.Errorf("a slab of %d bytes at %#x has %d", size, addr, len(s.Bytes()))
 		}
 		for i := range s.Bytes() {
@@ -63,7 +72,7 @@ func TestPool_LargeSlabsBeginWithAHugePage(t *testing.T) {
 	p := NewPool(2 * MaxSlab)
 	for _, size := range []int{hugePageSize, 4 << 20, MaxSlab} {
 		s := slab(t, p, size)
-		if addr := uintptr(unsafe.Pointer(unsafe.SliceData(s.Bytes()))); addr%hugePageSize != 0 {
+		if addr := uintptr(unsafe.Pointer(unsafe.SliceData(s.Bytes()))); addr%alignment(size) != 0 {
 			t.Errorf("a slab of %d bytes is at %#x", size, addr)
 		}
 		s.Bytes()[size-1] = 1

@@ -2,5 +2,5 @@
 
 package ring
 
-// poisonBuild is false: pools overwrite released slabs only where SetPoison asks for it.
+// poisonBuild is false: pools overwrite released slabs only under the race detector or where SetPoison asks for it.
 const poisonBuild = false

@@ -45,7 +45,8 @@ func TestReserve_SlabsOfAGrowingPoolAreResident(t *testing.T) {
 	defer plain.Retire()
 	control := slab(t, plain, hugePageSize)
 	defer control.Release()
-	if absentPages(t, control.Bytes()) == 0 {
+	// Under the race detector, the slab may be memory that Go's heap has used before.
+	if !raceBuild && absentPages(t, control.Bytes()) == 0 {
 		t.Fatal("a slab is resident without a reserve, so this test proves nothing")
 	}
 

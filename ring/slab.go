@@ -27,6 +27,7 @@ const (
 //
 // A slab is anonymous memory outside Go's heap, aligned for O_DIRECT, so the kernel may write to it at any time. The
 // garbage collector does not keep it alive: a slice of a slab must not be used after its reference has been released.
+// The race detector reports such a use, because its builds take slabs from Go's heap instead.
 //
 // Capacities are powers of two from MinSlab to MaxSlab. Slabs of at least minPieceBytes use huge pages if the kernel
 // provides them, so that a write reaches the disk as one contiguous range. Each smaller slab is its own mapping, so
@@ -69,7 +70,7 @@ type Slab struct {
 // for reuse.
 func NewPool(limitBytes int64) *Pool {
 	p := &Pool{limitBytes: limitBytes, maxCachedBytes: limitBytes / slabCacheDivisor}
-	p.poisonOnRelease.Store(poisonBuild)
+	p.poisonOnRelease.Store(poisonBuild || raceBuild)
 	return p
 }
 
@@ -81,7 +82,7 @@ func NewPoolFrom(heap *Heap, limitBytes int64) *Pool {
 }
 
 // SetPoison makes the pool overwrite a slab with 0xDB when its last reference is released, which exposes any later use.
-// It is on by default in builds with the tag poison.
+// It is on by default in builds with the race detector or the tag poison.
 func (p *Pool) SetPoison(on bool) { p.poisonOnRelease.Store(on) }
 
 // Limit returns the bound in bytes given to NewPool.
