@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// routes covers every route and query parameter of the admin server, by the feature level of the release that added it.
+// routes covers every route and query parameter of the admin server, by the release that added it.
 var routes = [][]string{1: {
 	"/", "/healthz", "/broker", "/leader", "/metrics", "/missing",
 	"/topics", "/topics?leader=required",
@@ -40,6 +40,8 @@ var routes = [][]string{1: {
 }, 6: {
 	"/groups/texters", "/stats?topic=texts&group=texters", "/api/v1/topics/texts/groups/texters",
 	"/api/v1/topics/texts/groups/texters/running", "/api/v1/topics/texts/groups/texters/running?partition=0&limit=1",
+}, 7: {
+	"/api/v1/topics/texts/groups/texters/delayed",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.

@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
-// releases lists every release, oldest first. Add a row after each release. One with a new feature level also needs
-// that level's entry in stateWriters, scripts, routes and httpScripts.
+// releases lists every release, oldest first. Add a row after each release, and its entry in stateWriters,
+// scripts, routes and httpScripts.
 var releases = []*version{
 	{name: "009a351", commit: "009a351e1f996e103895dd90eda58b42b26aa4ff", level: 1},
 	{name: "9e03f8e", commit: "9e03f8e1e8b3ed4a62a7fe9659199b67050716d2", level: 2},
@@ -23,6 +23,7 @@ var releases = []*version{
 	{name: "022c80a9", commit: "022c80a96d21960534829266135ae9067f8b5539", level: 4},
 	{name: "33fe3a8a", commit: "33fe3a8a023f29d26e28e93d655199b38eb4e367", level: 5},
 	{name: "bec86c59", commit: "bec86c59cd773b52166db67c45b443831b5ed5c3", level: 6},
+	{name: "9a876bad", commit: "9a876bad83a7321876f7bbc45e3cf8204389991a", level: 6},
 }
 
 var (
@@ -125,9 +126,11 @@ func below(level feature.Level) []*version {
 	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level >= level })
 }
 
-// upTo joins the entries of a table, indexed by feature level, that a release supports.
+// upTo joins the entries of a table that a release supports. Entry n has what the nth release added, counting from 1.
+// The feature level would not do as an index, because releases can share one.
 func upTo[T any](release *version, table [][]T) []T {
-	return slices.Concat(table[:release.level+1]...)
+	number := slices.Index(releases, release) + 1
+	return slices.Concat(table[:number+1]...)
 }
 
 // forReleases runs a parallel subtest for each release in list, with its programs and the working tree's built.

@@ -17,44 +17,50 @@ const (
 	maxBulkCalls = 300
 )
 
+// lastWithFullChecksums is 0.6.0, the last release whose checksums cover whole frames even with peer_tls.
+var lastWithFullChecksums = releases[5]
+
 // Batches to a busy partition are written from where they were encoded, and sent to followers in pieces. Each step
 // ends with a kill, after which the other version opens the data. As in the test of run files, nothing runs in parallel.
 func TestBulkBatches_ReplicateBothWaysAndOpenInTheOtherVersion(t *testing.T) {
-	newest.skipIfMissing(t)
-	newest.needPrograms(t)
-	current.needPrograms(t)
 	for _, top := range topologies {
-		t.Run(top.name, func(t *testing.T) {
-			d := newest.prepare(t, top)
-			for _, n := range d.Nodes {
-				n.Config["segment_max_bytes"], n.Config["journal_file_bytes"] = 16<<20, 16<<20
-				n.Config["peer_tls"] = top.nodes > 1
-			}
-			d.startAll(newest)
-			d.cli(newest, "topics create bulk --partitions 1").output(t)
-			d.stopAll()
-			topic := &bulkTopic{deployment: d}
-			for _, roles := range []struct{ leader, followers *version }{{current, newest}, {newest, current}} {
-				d.launch(0, roles.leader)
-				for i := 1; i < top.nodes; i++ {
-					d.launch(i, roles.followers)
-				}
-				d.awaitHealthy()
-				if top.nodes > 1 {
-					d.lead(0)
-				}
-				topic.fill()
-				d.killAll()
-			}
-			d.startAll(current)
-			if top.nodes > 1 {
-				d.restart(1, newest)
-				d.lead(1) // the release serves what this version stored as a follower
-			}
-			topic.verify()
-			d.wantNoRejectedFrames()
-		})
+		t.Run(top.name, func(t *testing.T) { exchangeBulkBatches(t, newest, top) })
 	}
+	t.Run("cluster with full checksums", func(t *testing.T) { exchangeBulkBatches(t, lastWithFullChecksums, threeNodes) })
+}
+
+func exchangeBulkBatches(t *testing.T, release *version, top topology) {
+	release.skipIfMissing(t)
+	release.needPrograms(t)
+	current.needPrograms(t)
+	d := release.prepare(t, top)
+	for _, n := range d.Nodes {
+		n.Config["segment_max_bytes"], n.Config["journal_file_bytes"] = 16<<20, 16<<20
+		n.Config["peer_tls"] = top.nodes > 1
+	}
+	d.startAll(release)
+	d.cli(release, "topics create bulk --partitions 1").output(t)
+	d.stopAll()
+	topic := &bulkTopic{deployment: d}
+	for _, roles := range []struct{ leader, followers *version }{{current, release}, {release, current}} {
+		d.launch(0, roles.leader)
+		for i := 1; i < top.nodes; i++ {
+			d.launch(i, roles.followers)
+		}
+		d.awaitHealthy()
+		if top.nodes > 1 {
+			d.lead(0)
+		}
+		topic.fill()
+		d.killAll()
+	}
+	d.startAll(current)
+	if top.nodes > 1 {
+		d.restart(1, release)
+		d.lead(1) // the release serves what this version stored as a follower
+	}
+	topic.verify()
+	d.wantNoRejectedFrames()
 }
 
 // A bulkTopic has one partition, whose messages follow from their sequences.

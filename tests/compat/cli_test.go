@@ -22,7 +22,7 @@ type step struct {
 	seed func(*deployment)
 }
 
-// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters,
+// scripts has the commands that came with each release. They run in turn, after seedDeadLetters,
 // seedKafkaGroup and seedRetries. TEMP is an empty directory.
 var scripts = [][]step{1: {
 	{command: "version", volatile: []int{0, 1, 2}},
@@ -181,10 +181,21 @@ var scripts = [][]step{1: {
 	{command: "cluster finalize --dry-run", volatile: []int{0}},
 	{command: "broker accept-clock --dry-run", volatile: []int{1}},
 	{command: "import kafka open", code: 2},
+}, 7: {
+	{command: "groups create senders --topic reminders --shared --max-rate 120/h", seed: createReminders},
+	{command: "pub reminders kept --id a --dedup 1h --delay 14d", volatile: []int{2}},
+	{command: "pub reminders dropped --id b --dedup 1h --delay 14d", volatile: []int{2}},
+	{command: "cancel reminders --id b"},
+	{command: "groups delayed senders --topic reminders"},
+	{command: "groups delayed senders --topic reminders --match a --partition 0 --limit 1"},
+	{command: "groups delayed senders", code: 2},
+	{command: "latency --duration 0s", code: 2},
 }}
 
 // createTrials is no step of its own, because the topic's id depends on when compaction's hidden topic was created.
 func createTrials(d *deployment) { d.wantAPI(`PUT /topics/trials {"partitions":4}`) }
+
+func createReminders(d *deployment) { d.wantAPI(`PUT /topics/reminders {"partitions":1}`) }
 
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{

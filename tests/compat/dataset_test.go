@@ -57,7 +57,7 @@ type state interface {
 	finish(d *deployment)
 }
 
-// stateWriters lists the states by feature level, except for writeCompacted, which must run first. Run files, spread
+// stateWriters lists the states by release, except for writeCompacted, which must run first. Run files, spread
 // definitions, aborted ranges on disk, stamps, the clock, a Kafka cluster of several replica groups, saved leases, the
 // time index of segments and the trash need special deployments, so they have their own tests.
 var stateWriters = [][]func(d *deployment, prefix string) state{
@@ -66,6 +66,7 @@ var stateWriters = [][]func(d *deployment, prefix string) state{
 	4: {writeShareGroup, writeConsumerGroup, writeTransactionsV2},
 	5: {writeImported, writeOverriddenQueue},
 	6: {writeHeldIDs, writeCancellations, writeLimitedQueues, writeSparseBatches},
+	7: {}, // no format changed
 }
 
 func writeDataset(d *deployment, topic string) *dataset {

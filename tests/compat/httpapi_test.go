@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// httpScripts calls every operation that changes something, by the feature level of the release that added it. A line
+// httpScripts calls every operation that changes something, by the release that added it. A line
 // is "METHOD path body". RECEIPT is the last receipt received.
 var httpScripts = [][]string{2: {
 	`PUT /topics/mail {"partitions":1,"settings":{"retention_ms":86400000}}`,
@@ -86,6 +86,10 @@ var httpScripts = [][]string{2: {
 	`GET /topics/texts/partitions/0/messages/1/trace`,
 	`POST /clock/accept {"dry_run":true}`,
 	`POST /clock/accept {}`,
+}, 7: {
+	`PUT /topics/reminders {"partitions":1}`,
+	`PUT /topics/reminders/groups/senders {}`,
+	`GET /topics/reminders/groups/senders/delayed?partition=0&limit=1&match=a`,
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
