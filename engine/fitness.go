@@ -11,6 +11,7 @@ import (
 const (
 	reasonStalledLoop = replica.StalledLoop
 	reasonWrongClock  = replica.WrongClock
+	reasonStalledDisk = replica.StalledDisk
 )
 
 // leaderFitness holds the reasons why a node should not lead. While there is any, the node lets the other nodes

@@ -195,6 +195,9 @@ type NodeStatus struct {
 	Failed bool
 	// Unfit holds the reasons why the node should lead only if no other node can. It is 0 if there are none.
 	Unfit replica.Unfitness
+	// ReferralName and ReferralAddr name the leader to which clients are referred. Unlike LeaderName and LeaderAddr,
+	// they are set from a new leader's first heartbeat on, before this node has stored its epoch.
+	ReferralName, ReferralAddr string
 }
 
 type nodeEventKind uint8
@@ -333,7 +336,9 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	}
 	n.spareEventBuffer = events
 	n.clusterTimekeeper.onTurn(n.now(), n.engine.Load(), n.latestStatus.Load().LeaderName != "")
-	n.pollLogsAndDisks()
+	writeAge := n.pollLogsAndDisks()
+	n.executeOutputs() // a handover is logged with the reasons that caused it
+	n.fitness.setUnfitReason(reasonStalledDisk, n.stateMachine.ObserveWrite(n.now(), writeAge))
 	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.latestClockStatus.Load().Wrong)
 	n.fitness.reportIfChanged(n.now(), n.stateMachine)
 	n.refusalWatchdog.notifyIfOverdue(n.now())
@@ -376,8 +381,9 @@ const minControlLoopPause = time.Millisecond
 // logPollInterval is the longest time between two polls of the logs.
 const logPollInterval = 50 * time.Millisecond
 
-// pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine.
-func (n *Node) pollLogsAndDisks() {
+// pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine. It returns the age
+// of the oldest unfinished journal write, or 0.
+func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 	e := n.engine.Load()
 	if e == nil {
 		n.reopener.retryIfDue(n.now())
@@ -387,9 +393,8 @@ func (n *Node) pollLogsAndDisks() {
 				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
 			n.stateMachine.DiskStalled(n.now(), true)
 		}
-		return
+		return 0
 	}
-	stalled := false
 	for i, s := range e.shards {
 		n.logStates.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
 		changed, since := s.CopyLogProgress(&n.progressBuffer)
@@ -399,9 +404,12 @@ func (n *Node) pollLogsAndDisks() {
 			n.logStates.getOrCreate(i).mayLackCommittedRounds = !n.progressBuffer.Complete
 			n.logStates.getOrCreate(i).commitLag.localCommit = n.progressBuffer.Commit
 		}
-		// Right after a freeze, a flush may look slow only because the whole process was suspended.
-		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout)
+		if since != 0 {
+			writeAge = max(writeAge, e.now()-since)
+		}
 	}
+	// Right after a freeze, a flush may look slow only because the whole process was suspended.
+	stalled := writeAge > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout
 	if n.logStates.any((*logState).isDamaged) {
 		n.maybeBecomeSuspect()
 	}
@@ -419,6 +427,7 @@ func (n *Node) pollLogsAndDisks() {
 		}
 		n.stateMachine.DiskStalled(n.now(), stalled)
 	}
+	return writeAge
 }
 
 func (n *Node) handleEvent(ev *nodeEvent) {
@@ -481,6 +490,10 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 // are postponed.
 func (n *Node) executeOutputs() {
 	for {
+		// Clients need not wait for this node's disk or logs. It names itself only in startLeading.
+		if leader := n.stateMachine.AnnouncedLeader(n.now()); leader != n.opts.Self {
+			n.leaderAddr.Store(n.clientAddrsByNode[leader])
+		}
 		outs := n.stateMachine.Take()
 		if len(outs) == 0 {
 			return
@@ -489,9 +502,6 @@ func (n *Node) executeOutputs() {
 			if n.outputNeedsLogs(o) && n.engine.Load() == nil {
 				if _, again := o.(replica.LeaderCommits); again {
 					continue // the next heartbeat repeats it
-				}
-				if f, follows := o.(replica.FollowLeader); follows {
-					n.leaderAddr.Store(n.clientAddrsByNode[f.Leader]) // clients need not wait for the logs
 				}
 				n.reopener.postpone(o)
 				continue
@@ -545,14 +555,14 @@ func (n *Node) executeOutput(o replica.Output) {
 		}
 	case replica.FollowLeader:
 		n.followLeader(o)
-	case replica.LeaderLost:
-		n.leaderAddr.Store(nil)
 	case replica.LeaderCommits:
 		n.onLeaderCommits(&o)
 	case replica.Serve:
 		n.startServing()
 	case replica.StopServing:
 		n.stopServing(o)
+	case replica.Drain:
+		n.leaderTransfer.beginUnfitDrain(n, o.Successor)
 	case replica.ProbeLogs:
 		n.writeProbeRounds(o.Epoch)
 	case replica.SetQuorum:
@@ -636,6 +646,9 @@ func (n *Node) publishNodeStatus() {
 	}
 	if h := n.clientAddrsByNode[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
+	}
+	if h := n.clientAddrsByNode[n.stateMachine.AnnouncedLeader(n.now())]; h != nil {
+		st.ReferralName, st.ReferralAddr = h.name, h.addr
 	}
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))
 	n.leaderLeaseEnd.Store(int64(n.stateMachine.LeaseEnd()))

@@ -54,18 +54,6 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 	}
 }
 
-// knownLeader returns the leader's address, or nil if no leader is known. Unlike leaderHint, it also knows a leader
-// that this node's logs do not follow yet.
-func (n *Node) knownLeader() *nodeClientAddress {
-	if h := n.leaderHint(); h != nil {
-		return h
-	}
-	if id, _ := n.stateMachine.Leader(); id != n.opts.Self {
-		return n.clientAddrsByNode[id]
-	}
-	return nil
-}
-
 // onAllLogsFenced reports the logs' ends to the state machine, and replaces an engine that led an earlier epoch.
 func (n *Node) onAllLogsFenced() {
 	for log, end := range n.epochFenceReplies.logEnds {
@@ -77,7 +65,7 @@ func (n *Node) onAllLogsFenced() {
 		// before the state machine's next outputs are executed: if they went to this engine, the reopened one would not
 		// know which leader to follow.
 		n.servingEngine.Store(nil)
-		n.engine.Load().coord.Depose(notLeaderRefusal(n.knownLeader()).Text)
+		n.engine.Load().coord.Depose(notLeaderRefusal(n.leaderHint()).Text)
 		if n.diskFailed || n.shutdown.handingOver {
 			// Do not reopen the engine. A failed disk must not be read again before a restart, and a node that is
 			// shutting down needs no engine.
@@ -118,7 +106,6 @@ func (n *Node) onOpeningRoundsCommitted() {
 }
 
 func (n *Node) followLeader(o replica.FollowLeader) {
-	n.leaderAddr.Store(n.clientAddrsByNode[o.Leader])
 	if n.shutdown.handingOver {
 		return // a node that is handing over never follows again
 	}

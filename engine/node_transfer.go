@@ -40,11 +40,8 @@ type leaderTransfer struct {
 	// awaitingPrepareTransfer is set while the transfer waits for NodeOptions.PrepareTransfer to succeed. The target's
 	// nomination is withdrawn meanwhile.
 	awaitingPrepareTransfer bool
-	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
-	drainingEngine *Engine
-	// messageLeaseSaveResult gets a value when drainingEngine has saved its consumers' message leases, or
-	// has failed to.
-	messageLeaseSaveResult <-chan error
+	// drain is set while the engine drains. An unfit leader drains too, without a target.
+	drain *engineDrain
 
 	// redirectAddress is the target's address, to which clients are redirected. It is set when draining starts. After
 	// the leader has resigned, it is cleared once a new leader is known, or at redirectUntil.
@@ -108,6 +105,10 @@ func (n *Node) advanceLeaderTransfer() (urgent bool) {
 	t, now := &n.leaderTransfer, n.now()
 	n.followerReadState.deliveryReplicaState.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
 	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
+	if t.target == 0 && t.drain != nil {
+		t.pollUnfitDrain(n, now)
+		return true
+	}
 	if t.target == 0 {
 		if t.redirectAddress.Load() != nil && (n.leaderAddr.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)
@@ -120,29 +121,37 @@ func (n *Node) advanceLeaderTransfer() (urgent bool) {
 		n.abortLeaderTransfer(notLeaderRefusal(nil))
 	case t.awaitingPrepareTransfer:
 		t.pollPreparation(n, now)
-	case t.drainingEngine == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
+	case t.drain == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
 		t.awaitingPrepareTransfer, t.deadline = true, now+prepareTransferTimeout
 		n.stateMachine.Nominate(now, 0) // withdraw the nomination, or the target would hold client requests meanwhile
-	case t.drainingEngine == nil && err == nil:
-		n.redirectTo(n.clientAddrsByNode[t.target])
-		if e := n.servingEngine.Load(); e != nil {
-			// Start saving the message leases before the engine stops accepting requests. After that, consumers are
-			// redirected and disconnect, which ends their leases.
-			t.messageLeaseSaveResult = e.coord.SaveLeases()
-		}
-		t.drainingEngine, t.deadline = n.servingEngine.Swap(nil), now+resignTimeout
-	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.isDrained())):
+	case t.drain == nil && err == nil:
+		t.drain, t.deadline = startDrain(n, t.target), now+resignTimeout
+	case t.drain != nil && (err != nil || now >= t.deadline || (flushed && t.drain.isDone())):
 		n.finishLeaderTransfer()
 	case now >= t.deadline:
 		n.abortLeaderTransfer(n.nomineeNotReadyRefusal(err))
 	}
 	n.executeOutputs()
-	return t.drainingEngine != nil
+	return t.drain != nil
 }
 
-// isDrained reports whether the draining engine has nothing more to commit.
-func (t *leaderTransfer) isDrained() bool {
-	return len(t.messageLeaseSaveResult) > 0 && t.drainingEngine.shards.AllPublishesCommitted()
+// beginUnfitDrain starts the drain of an unfit leader, which ends a transfer that still waits for its preparation.
+func (t *leaderTransfer) beginUnfitDrain(n *Node, successor replica.NodeID) {
+	if t.target != 0 {
+		n.abortLeaderTransfer(notLeaderRefusal(n.clientAddrsByNode[successor]))
+	}
+	t.drain = startDrain(n, successor)
+}
+
+// pollUnfitDrain tells the state machine when the engine is drained, and ends the drain once the node has resigned.
+func (t *leaderTransfer) pollUnfitDrain(n *Node, now time.Duration) {
+	if t.drain.isDone() {
+		n.stateMachine.Drained(now)
+		n.executeOutputs()
+	}
+	if !n.stateMachine.Draining() {
+		t.drain, t.redirectUntil = nil, now+resignTimeout
+	}
 }
 
 func (t *leaderTransfer) pollPreparation(n *Node, now time.Duration) {
@@ -164,19 +173,19 @@ func (n *Node) finishLeaderTransfer() {
 	}
 	// Respond before the state machine's outputs are executed, because the next epoch closes this node's sessions.
 	confirmLeaderTransfer(t.client, t.requestID, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
-	t.target, t.client, t.drainingEngine, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
+	t.target, t.client, t.drain, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
 
 // abortLeaderTransfer ends the transfer. A node that still leads takes requests again.
 func (n *Node) abortLeaderTransfer(why *port.Refusal) {
 	t := &n.leaderTransfer
-	if leader, epoch := n.stateMachine.Leader(); t.drainingEngine != nil && leader == n.opts.Self && epoch == t.epoch {
+	if leader, epoch := n.stateMachine.Leader(); t.drain != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.servingEngine.Store(n.engine.Load())
 	}
 	n.redirectTo(nil)
 	n.stateMachine.Nominate(n.now(), 0)
 	refuseLeaderTransfer(t.client, t.requestID, why)
-	t.target, t.client, t.drainingEngine, t.awaitingPrepareTransfer = 0, nil, nil, false
+	t.target, t.client, t.drain, t.awaitingPrepareTransfer = 0, nil, nil, false
 }
 
 func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {

@@ -63,7 +63,7 @@ func (n *Node) View() View {
 		}
 	}
 	for _, node := range n.cluster.Nodes {
-		if n.nameOf(node) == st.LeaderName && (node != n.opts.Self || v.Writable) {
+		if n.nameOf(node) == st.ReferralName && (node != n.opts.Self || v.Writable) {
 			v.Leader = int(node) - 1
 		}
 	}

@@ -313,12 +313,12 @@ func (n *Node) startRequestingPromises() {
 	n.sendPrepares()
 }
 
-// sendPrepares sends PREPARE to the peers that have not responded. It skips election.delayedPreparePeer until that
-// peer's delay is over.
+// sendPrepares sends PREPARE to the peers that have not promised. That includes one that has refused, because the
+// request may have overtaken the old leader's RESIGN. It skips election.delayedPreparePeer until its delay is over.
 func (n *Node) sendPrepares() {
 	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.respondedToCampaign && (p.id != n.election.delayedPreparePeer || n.now >= n.election.delayedPrepareAt) {
+		if p := &n.peers[i]; !p.voteGranted && (p.id != n.election.delayedPreparePeer || n.now >= n.election.delayedPrepareAt) {
 			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.election.epoch})
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
 // An unfit node votes and stores rounds as usual, but lets fit nodes campaign first, and as a leader hands over to one.
@@ -19,7 +21,13 @@ const (
 	StalledLoop Unfitness = 1 << iota
 	// WrongClock means that the node's wall clock is far from those of the other nodes.
 	WrongClock
+	// StalledDisk means that a leader's write is overdue while its followers' disks keep up; see Node.ObserveWrite.
+	StalledDisk
 )
+
+// otherSuccessor is no reason, but marks the RESIGN for the follower that is not the chosen successor. It is a bit of
+// Unfitness because any such bit makes releases 0.5.0 to 0.7.0 let the successor campaign first.
+const otherSuccessor Unfitness = 1 << 15
 
 // String lists the reasons for operators.
 func (u Unfitness) String() string {
@@ -30,7 +38,10 @@ func (u Unfitness) String() string {
 	if u&WrongClock != 0 {
 		reasons = append(reasons, "its clock is wrong")
 	}
-	if unknown := u &^ (StalledLoop | WrongClock); unknown != 0 {
+	if u&StalledDisk != 0 {
+		reasons = append(reasons, "its disk is stalled")
+	}
+	if unknown := u &^ (StalledLoop | WrongClock | StalledDisk); unknown != 0 {
 		reasons = append(reasons, fmt.Sprintf("reason %#x of a newer version", uint16(unknown)))
 	}
 	return strings.Join(reasons, " and ")
@@ -50,6 +61,8 @@ const (
 	minUnfitBackoff        = 15 * time.Second
 	maxUnfitBackoff        = 10 * time.Minute
 	unfitBackoffResetAfter = 30 * time.Minute
+	// maxDrainTime is how long an unfit leader waits for its host to drain.
+	maxDrainTime = 200 * time.Millisecond
 )
 
 // fitness is a node's own reasons not to lead, and the timers that go with them.
@@ -102,8 +115,8 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 	n.maybeHandOverAndEmitState()
 }
 
-// handOverIfUnfit makes an unfit leader nominate a successor, and resign once that node has confirmed that it can
-// campaign. An operator's nomination takes precedence.
+// handOverIfUnfit makes an unfit leader nominate a successor, and drain and resign once that node has confirmed that
+// it can campaign. An operator's nomination takes precedence.
 func (n *Node) handOverIfUnfit() {
 	nominee := &n.leadership.nominee
 	candidates := successorChooser{peers: n.peers, cfg: &n.cfg, now: n.now, followerProgressKnown: n.leadership.openingRoundsApplied,
@@ -119,27 +132,49 @@ func (n *Node) handOverIfUnfit() {
 		return
 	}
 	switch p := n.peer(nominee.nomineeID); {
+	case n.Draining():
+		// Clients are already moving to the nominee, so the handover continues even if its cause has ended.
+		if n.now >= nominee.drainDeadline && !mutant.Is("drain-never-ends") {
+			n.resignBecauseUnfit()
+		}
 	case n.fitness.unfitReasons == 0 || !candidates.canTakeOver(p):
 		*nominee = chosenSuccessor{}
 	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.nominatedAt && !nominee.declined:
-		n.resignBecauseUnfit(p)
+		n.beginDrain()
 	case n.now-nominee.nominatedAt > n.cfg.Lease:
 		n.fitness.failedNominee, *nominee = p.id, chosenSuccessor{}
 	}
 }
 
-// resignBecauseUnfit steps down in favor of the given peer. The third node is released from its lease too, because this
-// node may be unable to vote if it has a stalled loop.
-func (n *Node) resignBecauseUnfit(to *peerState) {
-	n.sawUnplannedResignation, n.resignationAt = true, n.now
+// beginDrain commits an unfit leader to its nominee. With a stalled loop it cannot drain, so it resigns at once.
+func (n *Node) beginDrain() {
+	nominee := &n.leadership.nominee
+	nominee.drainDeadline, nominee.leaderUnfitness = n.now+maxDrainTime, n.fitness.unfitReasons
+	n.emitEvent(EventUnfit, nominee.nomineeID, 0)
 	n.fitness.noteHandover(n.now)
-	n.emitEvent(EventUnfit, to.id, 0)
-	n.stepDown(false)
-	for i := range n.peers {
-		p := &n.peers[i]
-		n.send(p.id, Message{
-			Kind: KindResign, Epoch: n.persistentState.Promised, Nominated: p == to, Unfit: n.fitness.unfitReasons,
-		})
+	if !n.leadership.serving || n.fitness.unfitReasons&StalledLoop != 0 || mutant.Is("handover-skips-drain") {
+		n.resignBecauseUnfit()
+		return
 	}
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
+	n.emit(Drain{Successor: nominee.nomineeID})
+}
+
+// Draining reports whether this node has emitted Drain and still leads.
+func (n *Node) Draining() bool { return n.role == leader && n.leadership.nominee.drainDeadline != 0 }
+
+// Drained tells a draining leader that its host has nothing more to commit. It resigns if the successor has flushed
+// every round. The host repeats the call while Draining is true.
+func (n *Node) Drained(now time.Duration) {
+	if flushed, _ := n.NomineeReady(now); flushed && n.Draining() {
+		n.resignBecauseUnfit()
+	}
+	n.maybeHandOverAndEmitState()
+}
+
+// resignBecauseUnfit steps down in favor of the nominee.
+func (n *Node) resignBecauseUnfit() {
+	nominee := n.leadership.nominee
+	n.sawUnplannedResignation, n.resignationAt = true, n.now
+	n.stepDown(false)
+	n.releaseFollowers(nominee.nomineeID, Message{Nominated: true, Unfit: nominee.leaderUnfitness})
 }

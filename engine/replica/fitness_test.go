@@ -158,7 +158,7 @@ func TestFitness_FullLeaderAvoidsAnUnfitNode(t *testing.T) {
 		})
 		s.ackHeartbeats(map[NodeID]Space{3: {Room: DefaultMinRoom}})
 	}
-	if to := s.only(KindResign).To; to != 3 {
+	if to := s.resignation().To; to != 3 {
 		t.Errorf("it hands over to node %d", to)
 	}
 }

@@ -2,8 +2,10 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/invariant"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
 // onLeaderMessage handles a heartbeat or an INSTALL, the request to follow a new leader. Only the winner of an epoch
@@ -43,6 +45,17 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	if m.Kind == KindHeartbeat {
 		n.onHeartbeat(from, m)
 	}
+}
+
+// AnnouncedLeader returns the node to which clients should be referred, or 0. Unlike Leader, it names a new leader from
+// its first heartbeat on, even if this node's disk cannot store the promise. A referral needs no promise, because the
+// named node decides whether it serves.
+func (n *Node) AnnouncedLeader(now time.Duration) NodeID {
+	heard := n.leaderToFollow == n.grantedLeaseHolder && now < n.grantedLeaseEnd
+	if n.leader == 0 && heard && !mutant.Is("leader-named-after-persist") {
+		return n.leaderToFollow
+	}
+	return n.leader
 }
 
 // followAnnouncedLeader starts following, and responds to a pending INSTALL. When it is called, this node has persisted
@@ -112,7 +125,11 @@ func (n *Node) onResign(from NodeID, m Message) {
 	if m.Epoch != n.persistentState.Promised || n.grantedLeaseHolder != from || n.role != follower {
 		return
 	}
-	n.sawUnplannedResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
+	leaderUnfit := m.Unfit&^otherSuccessor != 0
+	// A fit leader tells only its successor whether the handover was planned.
+	if m.Unfit != otherSuccessor {
+		n.sawUnplannedResignation, n.resignationAt = !m.Nominated || leaderUnfit, n.now
+	}
 	// A RESIGN carries a Reason only if the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
 		n.replacedDamagedLeader, n.replacedDamagedLeaderAt = true, n.now
@@ -131,9 +148,11 @@ func (n *Node) onResign(from NodeID, m Message) {
 	}
 	n.leaderToFollow = 0
 	n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
-	if m.Unfit != 0 {
+	if leaderUnfit {
 		n.fitness.noteHandover(n.now)
-		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
+	}
+	if m.Unfit != 0 && !mutant.Is("third-node-competes") {
+		n.nextPreVoteAt += n.cfg.Lease // the successor goes first
 	}
 	n.nomination.handleNominatedFlag(n, m.Nominated)
 	if n.Nominated(n.now) {

@@ -16,7 +16,7 @@ var mutants = []struct {
 	what string
 }{
 	{"promise-not-persisted", 41, "a promise is answered and forgotten in a crash"},
-	{"two-promises-one-epoch", 59, "the same epoch is promised to two candidates"},
+	{"two-promises-one-epoch", 102, "the same epoch is promised to two candidates"},
 	{"promise-under-lease", 31, "a follower promises while the lease that it granted runs"},
 	{"restart-forgets-lease", 56, "a follower promises right after a restart"},
 	{"lease-from-receipt", 22, "a leader counts its lease from the answer, not from the sending"},
@@ -27,10 +27,10 @@ var mutants = []struct {
 	{"stale-epoch-taken", 295, "a follower goes on taking rounds of an epoch after it promised a higher one"},
 	{"no-truncation", 5, "a follower keeps rounds that differ from the leader's"},
 	{"candidate-skips-fetch", 2, "an elected node leads without the rounds that it lacks"},
-	{"empty-disk-votes", 8, "a node with an empty disk counts at once"},
+	{"empty-disk-votes", 10, "a node with an empty disk counts at once"},
 	{"learner-votes", 1, "a learner's flushes count"},
 	{"learner-cured-early", 64, "a node counts again before it has what is committed"},
-	{"suspect-votes", 12, "a node that lost rounds from its journal counts in elections"},
+	{"suspect-votes", 39, "a node that lost rounds from its journal counts in elections"},
 	{"old-notice-believed", 275, "a follower gives up rounds that the leader counts on"},
 }
 
@@ -57,5 +57,21 @@ func TestMutants_AreCaught(t *testing.T) {
 				t.Logf("missed by seed %d: record seed %d in engine/replica/mutants_test.go", m.seed, seed)
 			}
 		})
+	}
+}
+
+func TestMutants_OfHandoversAreCaught(t *testing.T) {
+	defer mutant.Choose("")
+	for _, s := range stallScenarios {
+		for _, name := range s.mutants {
+			t.Run(name, func(t *testing.T) {
+				mutant.Choose(name)
+				err := s.run(t)
+				if err == nil {
+					t.Fatalf("not caught by %q", s.name)
+				}
+				t.Logf("caught: %v", err)
+			})
+		}
 	}
 }

@@ -75,7 +75,8 @@ type Node struct {
 	promotion     voterPromotion
 	featureLevels featureLevelTable
 
-	fitness fitness
+	fitness       fitness
+	stallDetector stallDetector
 
 	diskStalled, diskFailed, resignedUntilRestart bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
@@ -484,6 +485,9 @@ func (n *Node) Deadline() time.Duration {
 	d := n.leadership.nextHeartbeatAt
 	if end := n.LeaseEnd(); end > n.now {
 		d = min(d, end)
+	}
+	if n.Draining() {
+		d = min(d, n.leadership.nominee.drainDeadline)
 	}
 	return d
 }

@@ -125,6 +125,16 @@ func (s *nodeRig) only(k Kind) SendMessage {
 	return list[0]
 }
 
+// resignation returns the RESIGN for the successor, and checks that the third node was released before it.
+func (s *nodeRig) resignation() SendMessage {
+	s.t.Helper()
+	list := s.sent(KindResign)
+	if len(list) != 2 || list[0].Message.Nominated || list[0].Message.Unfit^list[1].Message.Unfit != otherSuccessor {
+		s.t.Fatalf("resignations: %+v", list)
+	}
+	return list[1]
+}
+
 // outputs returns the outputs of a type since the last clear.
 func outputs[T Output](s *nodeRig) []T {
 	var list []T

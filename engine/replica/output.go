@@ -114,6 +114,10 @@ type StopServing struct {
 	Why   StopReason
 }
 
+// Drain announces that an unfit leader resigns within 200 ms. The host refers new requests to Successor, commits what
+// the next leader should have, and calls Node.Drained.
+type Drain struct{ Successor NodeID }
+
 // StopReason says why a leader stopped serving.
 type StopReason uint8
 
@@ -312,6 +316,7 @@ func (LeaderLost) output()    {}
 func (LeaderCommits) output() {}
 func (Serve) output()         {}
 func (StopServing) output()   {}
+func (Drain) output()         {}
 func (ProbeLogs) output()     {}
 func (SetQuorum) output()     {}
 func (SetRoom) output()       {}

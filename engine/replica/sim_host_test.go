@@ -264,6 +264,9 @@ func (h *host) do(o Output) {
 		w.saw("catch-up")
 		h.catchUp(o)
 		w.onCatchup(h, o.Leader)
+	case Drain:
+		w.saw("drain")
+		h.after(w.between(0, 2*maxDrainTime), func() { h.input(h.node.Drained) })
 	case SetQuorum, SetRoom, Serve, StopServing, LeaderLost:
 	case Event:
 		w.saw(o.What.String())
@@ -547,9 +550,21 @@ func (h *host) housekeeping() {
 		if h.disk.fullUntil > h.w.now {
 			space = Space{Full: true}
 		}
-		h.input(func(now time.Duration) { h.node.SetSpace(now, space); h.node.SetUnfitness(now, h.unfit) })
+		h.input(func(now time.Duration) { h.node.SetSpace(now, space); h.reportFitness(now) })
 		h.housekeeping()
 	})
+}
+
+// reportFitness adds the state of the disk to the reasons that the test has set.
+func (h *host) reportFitness(now time.Duration) {
+	reasons, writeAge := h.unfit, time.Duration(0)
+	if h.disk.hungUntil > h.w.now {
+		writeAge = h.w.now - h.disk.hungFrom
+	}
+	if h.node.ObserveWrite(now, writeAge) {
+		reasons |= StalledDisk
+	}
+	h.node.SetUnfitness(now, reasons)
 }
 
 // reopen recovers one log again, as it was fenced and followed.

@@ -46,15 +46,17 @@ func (n *Node) recordPeerDiskSpace(p *peerState, s Space) {
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
 func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
-	if !p.joinedAsFollower || now-p.lastHeardAt > cfg.Lease {
-		return false
-	}
+	return p.joinedAsFollower && now-p.lastHeardAt <= cfg.Lease && !p.lagsLongerThan(now, cfg.QuorumTimeout)
+}
+
+// lagsLongerThan reports whether a round has been waiting for a follower's flush for longer than limit.
+func (p *peerState) lagsLongerThan(now, limit time.Duration) bool {
 	for k := range p.logProgress {
-		if l := &p.logProgress[k]; l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout {
-			return false
+		if l := &p.logProgress[k]; l.lastRoundUnflushed && now-l.lagSampledAt > limit {
+			return true
 		}
 	}
-	return true
+	return false
 }
 
 // diskFullAfterFlush reports whether a follower's disk is full, or will be once it has flushed what it was sent.
@@ -154,8 +156,8 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	return soon
 }
 
-// Outpaced tells a leader that its disk is much slower than its followers' disks. Deliveries wait for the leader's own
-// writes, so it hands over to the fastest follower, provided that both followers have caught up.
+// Outpaced tells a leader that its disk is much slower than its followers' disks. Such a disk limits the rate of
+// publishes, so it hands over to the fastest follower, provided that both followers have caught up.
 //
 // It does not hand over within a minute of an unplanned resignation, because the load of leading may be what makes each
 // leader's disk slow.
@@ -178,19 +180,16 @@ func (p *peerState) absentSince() time.Duration {
 	return p.sessionEndedAt
 }
 
-// handOver steps down and sends RESIGN to one follower only. That successor can win at once with its own vote and this
-// node's, while the third node still waits for the lease to expire. If the successor fails, an ordinary election
-// follows once the lease has expired.
+// handOver steps down in favor of a follower. If that successor fails, the third node campaigns one lease later.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.sawUnplannedResignation, n.resignationAt = what != EventTransfer, n.now
 	n.emitEvent(what, to.id, why)
 	n.stepDown(what == EventTransfer)
-	resign := Message{Kind: KindResign, Epoch: n.persistentState.Promised, Nominated: what == EventTransfer}
+	resign := Message{Nominated: what == EventTransfer}
 	if what == EventGivesWay {
 		resign.Reason = NoVote
 	}
-	n.send(to.id, resign)
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
+	n.releaseFollowers(to.id, resign)
 }
 
 const (

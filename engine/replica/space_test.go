@@ -111,7 +111,7 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	if s.n.role != follower || !has[StopServing](s) {
 		t.Fatalf("it is still %s", s.n.Role())
 	}
-	if to := s.only(KindResign).To; to != 3 {
+	if to := s.resignation().To; to != 3 {
 		t.Errorf("it hands over to node %d", to)
 	}
 	// It helps that node at once, and stands against nobody meanwhile.
@@ -275,7 +275,7 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 			if !tt.over {
 				return
 			}
-			if s.only(KindResign).To != 2 {
+			if s.resignation().To != 2 {
 				t.Error("it hands over to the node without data")
 			}
 			s.follow(s.n.persistentState.Promised + 1)

@@ -38,10 +38,10 @@ func (s *successorChooser) canTakeOver(p *peerState) bool {
 	if s.followerProgressKnown && slices.ContainsFunc(p.logProgress, lags) {
 		return false
 	}
-	if s.leaderUnfitness&StalledLoop == 0 {
+	if s.leaderUnfitness&(StalledLoop|StalledDisk) == 0 {
 		return true
 	}
-	// This leader has a stalled loop, so it cannot act as a follower until the loop runs again. The other nodes must
+	// This leader cannot act as a follower until its stalled loop or disk works again. The other nodes must
 	// therefore form a majority without it.
 	for i := range s.peers {
 		if !s.isLiveVoterWithSpace(&s.peers[i]) {

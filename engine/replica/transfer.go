@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
 // Planned leadership transfer. The leader nominates a follower in its heartbeats. Once the nominee has confirmed and
-// the host has drained its writes, the leader resigns to the nominee alone, which campaigns without the usual delay.
+// the host has drained its writes, the leader resigns, and the nominee campaigns without the usual delay.
 // The election is an ordinary one, so safety does not depend on anything in this file.
 
 // MaxTransferLag is how many bytes a nominee may be behind. Writes pause until it has flushed them.
@@ -31,12 +33,18 @@ type chosenSuccessor struct {
 	nominatedAt   time.Duration
 	declined      bool // the nominee's latest response said that it cannot campaign
 	byUnfitLeader bool // the leader is unfit and made this nomination itself
+	// Once an unfit leader drains, it resigns by drainDeadline, and gives leaderUnfitness as the reason.
+	drainDeadline   time.Duration
+	leaderUnfitness Unfitness
 }
 
 // Nominate makes a leader ask a follower to prepare for taking over. An id of 0 withdraws the nomination, which
-// otherwise ends with the leadership.
+// otherwise ends with the leadership. A leader that is Draining keeps its nominee.
 func (n *Node) Nominate(now time.Duration, id NodeID) {
 	n.advanceClock(now)
+	if n.Draining() {
+		return
+	}
 	n.leadership.nominee = chosenSuccessor{}
 	if n.role == leader && n.peer(id) != nil {
 		n.leadership.nominee = chosenSuccessor{nomineeID: id, nominatedAt: n.now}
@@ -79,6 +87,22 @@ func (n *Node) Transfer(now time.Duration) error {
 	n.handOver(n.peer(n.leadership.nominee.nomineeID), EventTransfer, 0)
 	n.maybeHandOverAndEmitState()
 	return nil
+}
+
+// releaseFollowers sends RESIGN to both followers of a leader that has stepped down in favor of a successor. That node
+// may need the third node's vote, because this one cannot promise while its disk or a loop is stalled. The parameter
+// resign holds the optional fields of the successor's message.
+func (n *Node) releaseFollowers(successor NodeID, resign Message) {
+	resign.Kind, resign.Epoch = KindResign, n.persistentState.Promised
+	// The third node comes first, so that it is usually free to vote when the successor asks.
+	for i := range n.peers {
+		if id := n.peers[i].id; id != successor && !mutant.Is("handover-releases-one") {
+			n.send(id, Message{Kind: KindResign, Epoch: resign.Epoch, Unfit: resign.Unfit | otherSuccessor})
+		}
+	}
+	n.send(successor, resign)
+	n.grantCandidateTime(successor) // a third node older than 0.5.0 does not wait
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
 }
 
 // unflushedBytes returns how many bytes a follower has yet to flush.

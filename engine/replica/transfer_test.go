@@ -29,7 +29,7 @@ func (s *nodeRig) transfer() (err error) {
 	return err
 }
 
-func TestTransfer_ResignsToTheNomineeAlone(t *testing.T) {
+func TestTransfer_ResignsInFavorOfTheNominee(t *testing.T) {
 	s := nominating(t)
 	beats := s.sent(KindHeartbeat)
 	if len(beats) != 2 || !beats[0].Message.Nominated || beats[1].Message.Nominated {
@@ -42,7 +42,7 @@ func TestTransfer_ResignsToTheNomineeAlone(t *testing.T) {
 	if err := s.transfer(); err != nil || s.n.Serving(s.now) {
 		t.Fatalf("serving %v, %v", s.n.Serving(s.now), err)
 	}
-	if m := s.only(KindResign); m.To != 2 || !m.Message.Nominated {
+	if m := s.resignation(); m.To != 2 || !m.Message.Nominated {
 		t.Errorf("sent %+v", m)
 	}
 }

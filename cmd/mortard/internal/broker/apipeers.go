@@ -16,7 +16,7 @@ func (s *source) apiPeers(exposed bool) httpapi.Peers {
 		Self: s.nodeID, Exposed: exposed,
 		Leader: func() int {
 			if n := s.clusterNode(); n != nil {
-				if id, err := strconv.Atoi(n.Status().LeaderName); err == nil {
+				if id, err := strconv.Atoi(n.Status().ReferralName); err == nil {
 					return id
 				}
 			}
