@@ -248,3 +248,12 @@ func (n *Node) Disks() (list []DiskStats) {
 	}
 	return list
 }
+
+// FollowerFlushTime returns how long a follower of this leader has recently needed to flush a round, in its slowest
+// log. It returns 0 if that is unknown. Any goroutine may call it.
+func (n *Node) FollowerFlushTime(id replica.NodeID) (slowest time.Duration) {
+	for _, s := range n.shards() {
+		slowest = max(slowest, s.PeerFlushTime(id))
+	}
+	return slowest
+}

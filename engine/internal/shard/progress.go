@@ -68,6 +68,15 @@ func (s *Shard) PeerFlushedIndex(peer replica.NodeID) replica.Index {
 	return 0
 }
 
+// PeerFlushTime returns the shortest time that a follower needed for one of its last three flushes, or 0 if that is
+// unknown. Unlike the running estimate, it is soon accurate for a very slow disk.
+func (s *Shard) PeerFlushTime(peer replica.NodeID) (fastest time.Duration) {
+	if i := slices.Index(s.repl.peerIDs, peer); i >= 0 {
+		_, fastest, _ = s.repl.flushLatencyEstimators[i+1].recentSamples.newestFastestMedian()
+	}
+	return fastest
+}
+
 // exposeProgress copies the log's state to r.progress, where other goroutines read it.
 func (r *replication) exposeProgress() {
 	p := &r.scratchProgress

@@ -20,6 +20,10 @@ const (
 	successionTimeout = 10 * time.Second
 	// successionPollInterval is how often it checks the state of the cluster meanwhile.
 	successionPollInterval = 5 * time.Millisecond
+	// The preferred successor is asked last if its flushes take longer than minSlowFlushTime, and slowFlushFactor times
+	// as long as the other follower's.
+	minSlowFlushTime = 50 * time.Millisecond
+	slowFlushFactor  = 4
 )
 
 var (
@@ -45,8 +49,9 @@ func (s succession) run(timeout time.Duration) error {
 	// Every refusal may be temporary: a follower lags, a share consumer holds a record, or the lease has lapsed. After
 	// a transfer, this node stays until the election ends, because the successor needs its vote.
 	var refusal error
+	candidates := s.orderedCandidates()
 	for turn := 0; !s.anotherLeads(); {
-		id := s.candidates[turn%len(s.candidates)]
+		id := candidates[turn%len(candidates)]
 		switch err := s.await(ctx, s.request(id)); {
 		case errors.Is(err, errPeerAway):
 			return nil
@@ -60,6 +65,19 @@ func (s succession) run(timeout time.Duration) error {
 		}
 	}
 	return nil
+}
+
+// orderedCandidates returns the followers in the order in which they are asked to take over.
+func (s succession) orderedCandidates() []int {
+	if len(s.candidates) != 2 {
+		return s.candidates
+	}
+	preferred := s.node.FollowerFlushTime(config.ReplicaID(s.candidates[0]))
+	other := s.node.FollowerFlushTime(config.ReplicaID(s.candidates[1]))
+	if other != 0 && preferred > max(minSlowFlushTime, slowFlushFactor*other) {
+		return []int{s.candidates[1], s.candidates[0]}
+	}
+	return s.candidates
 }
 
 // request submits TRANSFER as the client port would.
