@@ -122,6 +122,9 @@ func (n *Node) consumeRestoreReceipt(o replica.Event) bool {
 	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false
 	}
+	if o.What == replica.EventVoter && o.Peer != n.opts.Self {
+		return false // a follower was promoted, and the leader's control loop must not wait for its disk
+	}
 	// Either event makes the node a voter. Remove fails if the node was never restored, or has been a voter since.
 	if err := os.Remove(filepath.Join(n.opts.Engine.DataDir, RestoreReceipt)); err != nil || o.What == replica.EventVoter {
 		return false

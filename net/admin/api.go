@@ -225,21 +225,27 @@ const MajorityHeader = "Mortarmq-Majority"
 // view is snapshot for those who may ask for the leader's view, with leader=required: another node refuses then, since what
 // it knows is older.
 func (s *Server) view(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
-	snap, ok := s.snapshot(w, r, q)
-	if ok && r.FormValue("leader") == "required" && snap.LeaderID != snap.NodeID {
+	snap, err := s.visibleSnapshot(r, q)
+	// A node whose data is not open, as behind a stalled disk, may still know the leader.
+	knowsRole := err == nil || (snap != nil && snap.LeaderAddr != "")
+	if knowsRole && r.FormValue("leader") == "required" && snap.LeaderID != snap.NodeID {
 		if snap.LeaderID >= 0 {
 			w.Header().Set(LeaderHeader, strings.TrimSpace(fmt.Sprintf("%d %s", snap.LeaderID, snap.LeaderAddr)))
 		}
 		http.Error(w, notLeading(snap), http.StatusMisdirectedRequest)
 		return nil, false
 	}
-	if ok && (q.Topics || q.Groups) && snap.Placement.Spans(q.Topic) {
+	if err != nil {
+		replyUnavailable(w, err)
+		return nil, false
+	}
+	if (q.Topics || q.Groups) && snap.Placement.Spans(q.Topic) {
 		w.Header().Set(SpreadHeader, hex.EncodeToString(snap.ClusterID[:]))
 	}
-	if ok && snap.NoMajority {
+	if snap.NoMajority {
 		w.Header().Set(MajorityHeader, "lost")
 	}
-	return snap, ok
+	return snap, true
 }
 
 // notLeading responds to a request for the leader's view with where to find the leader.

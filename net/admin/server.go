@@ -207,13 +207,26 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 
 // snapshot asks the source for a snapshot. If there is none, it responds with the reason.
 func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
+	snap, err := s.visibleSnapshot(r, q)
+	if err != nil {
+		replyUnavailable(w, err)
+		return nil, false
+	}
+	return snap, true
+}
+
+func replyUnavailable(w http.ResponseWriter, err error) {
+	http.Error(w, "broker state unavailable: "+err.Error(), http.StatusServiceUnavailable)
+}
+
+// visibleSnapshot returns what the caller of r may see. With an error, the snapshot is nil or incomplete.
+func (s *Server) visibleSnapshot(r *http.Request, q coord.Query) (*Snapshot, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
 	defer cancel()
 	q.Filter = filterOf(r)
 	snap, err := Listing(ctx, s.opts.Source, q)
 	if err != nil {
-		http.Error(w, "broker state unavailable: "+err.Error(), http.StatusServiceUnavailable)
-		return nil, false
+		return snap, err
 	}
-	return withVisibleKafkaGroups(snap, q.Filter), true
+	return withVisibleKafkaGroups(snap, q.Filter), nil
 }

@@ -40,13 +40,14 @@ func (n *node) addStats(snap *admin.Snapshot, st *engine.Stats) {
 	)
 	snap.Peers = append(snap.Peers, metrics.UnfitToLead(status.Unfit != 0))
 	snap.Quorum = max(snap.Quorum, admin.QuorumState(status.Quorum))
+	snap.LeaderID = -1
+	if id, err := strconv.Atoi(status.ReferralName); err == nil {
+		snap.LeaderID, snap.LeaderAddr = id, status.ReferralAddr
+	}
 	if st == nil {
 		return
 	}
-	snap.LeaderID, snap.ClusterID = -1, n.Handshake().ClusterID
-	if id, err := strconv.Atoi(status.LeaderName); err == nil {
-		snap.LeaderID, snap.LeaderAddr = id, status.LeaderAddr
-	}
+	snap.ClusterID = n.Handshake().ClusterID
 	snap.Rack = n.rack
 	snap.NoMajority = status.Role == "leader" && !status.Serving
 	snap.Coord.Epoch = uint32(status.Epoch)
