@@ -21,27 +21,36 @@ import (
 type sickLeader struct {
 	*rig
 	leader int
-	disk   *sickdisk.Disk
+	disk   *sickdisk.Disk // the leader's
+	disks  []*sickdisk.Disk
 	topic  uint16
 }
 
 // startSickLeader gives every node the same kind of disk, so that none is slower until the test says so.
 func startSickLeader(t *testing.T, config site.Config) *sickLeader {
+	return startOnSickDisks(t, config, ext4Dir)
+}
+
+func ext4Dir(_ *testing.T, d *sickdisk.Disk) string { return d.Dir() }
+
+// startOnSickDisks puts each node's data in the directory that dirOn returns for its disk.
+func startOnSickDisks(t *testing.T, config site.Config, dirOn func(*testing.T, *sickdisk.Disk) string) *sickLeader {
 	t.Parallel()
+	var dirs []string
 	var disks []*sickdisk.Disk
 	for range harness.ClusterSize {
 		d, err := sickdisk.New(1 << 30)
 		harness.Check(t, err)
 		t.Cleanup(func() { harness.Check(t, d.Close()) })
-		disks = append(disks, d)
+		disks, dirs = append(disks, d), append(dirs, dirOn(t, d))
 	}
 	r := prepare(t, site.Options{Kafka: true, Config: config})
 	for i, n := range r.Nodes {
-		n.LogPath, n.DataDir = n.DataDir+".log", filepath.Join(disks[i].Dir(), n.Name)
+		n.LogPath, n.DataDir = n.DataDir+".log", filepath.Join(dirs[i], n.Name)
 		t.Cleanup(func() { harness.Check(t, disks[i].Heal()) })
 	}
 	r.Start().AwaitFeatures()
-	s := &sickLeader{rig: r, topic: r.declare(r.client(), "t"), leader: r.Leader()}
+	s := &sickLeader{rig: r, disks: disks, topic: r.declare(r.client(), "t"), leader: r.Leader()}
 	s.disk = disks[s.leader]
 	return s
 }
