@@ -28,6 +28,8 @@ The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers
 time and a frozen process. A node that is down or runs an older release is listed as missing. The exit code is 0
 whatever the cause. The text is for people; scripts use --json.
 
+A warning names each node whose disk stalls or has stopped, even if the other nodes hide that from clients.
+
 A batch counts as one publish. Delivery begins at the commit, so a message takes about the sum of the two. It
 counts only for consumers that were waiting, not for a backlog.
 
@@ -134,6 +136,14 @@ func latencyVerdict(r *diagnosis.LatencyReport) (text []byte) {
 	text = fmt.Appendf(text, "Cause: %s. %s\n", r.Cause, r.Summary)
 	if r.Remedy != "" {
 		text = fmt.Appendf(text, "Remedy: %s\n", r.Remedy)
+	}
+	printedRemedy := r.Remedy
+	for _, warning := range r.Warnings {
+		text = fmt.Appendf(text, "Warning: %s\n", warning.Summary)
+		if warning.Remedy != printedRemedy {
+			printedRemedy = warning.Remedy
+			text = fmt.Appendf(text, "  %s\n", warning.Remedy)
+		}
 	}
 	return text
 }

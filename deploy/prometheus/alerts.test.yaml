@@ -351,6 +351,53 @@ tests:
           - exp_labels: {severity: warning, instance: "bad", peer: "2"}
             exp_annotations: {summary: 'node 2 is slow to acknowledge writes; see docs/operating/latency.md'}
 
+  - name: MortarMQDiskStalls fires for each disk that stands out
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="one", instance="a", shard="0"}', values: '0+9x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="one", instance="b", shard="0"}', values: '0x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="one", instance="c", shard="0"}', values: '0x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="two", instance="a", shard="0"}', values: '0+0.5x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="two", instance="b", shard="0"}', values: '0+9x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="two", instance="c", shard="0"}', values: '0+60x40'}
+    alert_rule_test:
+      - alertname: MortarMQDiskStalls
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "one", instance: "a", shard: "0"}
+            exp_annotations: {summary: 'the disk of a, shard 0, keeps stalling; see docs/operating/troubleshooting.md#a-disk-stalls'}
+          - exp_labels: {severity: warning, job: "two", instance: "b", shard: "0"}
+            exp_annotations: {summary: 'the disk of b, shard 0, keeps stalling; see docs/operating/troubleshooting.md#a-disk-stalls'}
+          - exp_labels: {severity: warning, job: "two", instance: "c", shard: "0"}
+            exp_annotations: {summary: 'the disk of c, shard 0, keeps stalling; see docs/operating/troubleshooting.md#a-disk-stalls'}
+
+  - name: MortarMQDiskStalls ignores bulk load, rare stalls and a single long one
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="bulk", instance="a", shard="0"}', values: '0+30x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="bulk", instance="b", shard="0"}', values: '0+12x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="bulk", instance="c", shard="0"}', values: '0+20x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="standalone", instance="a", shard="0"}', values: '0+30x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="cloud", instance="a", shard="0"}', values: '0x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="cloud", instance="b", shard="0"}', values: '0+0.5x40'}
+      - {series: 'mortarmq_journal_stalled_seconds_total{job="cloud", instance="c", shard="0"}', values: '0x12 9x28'}
+    alert_rule_test:
+      - {alertname: MortarMQDiskStalls, eval_time: 15m, exp_alerts: []}
+      - {alertname: MortarMQDiskStalls, eval_time: 24m, exp_alerts: []}
+
+  - name: MortarMQDiskStopped fires only while a write hangs
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_journal_current_stall_seconds{instance="bad", shard="0"}', values: '0 30 90 0'}
+      - {series: 'mortarmq_journal_current_stall_seconds{instance="good", shard="0"}', values: '0 0.15 2 0'}
+    alert_rule_test:
+      - alertname: MortarMQDiskStopped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "bad", shard: "0"}
+            exp_annotations: {summary: 'the disk of bad, shard 0, has stopped; see docs/operating/troubleshooting.md#a-disk-stalls'}
+      - {alertname: MortarMQDiskStopped, eval_time: 3m, exp_alerts: []}
+
   - name: MortarMQCPUThrottled fires only for the affected broker
     interval: 1m
     input_series:

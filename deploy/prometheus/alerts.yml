@@ -182,6 +182,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.peer }} is slow to acknowledge writes; see docs/operating/latency.md'
+      # All nodes of a job write the same data. So bulk load or a slow type of volume affects them alike, and a sick
+      # disk stands out from the best one.
+      - alert: MortarMQDiskStalls
+        expr: >-
+          (rate(mortarmq_journal_stalled_seconds_total[5m]) > 0.02)
+          > on (job, shard) group_left ()
+          (4 * min by (job, shard) (rate(mortarmq_journal_stalled_seconds_total[5m])))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the disk of {{ $labels.instance }}, shard {{ $labels.shard }}, keeps stalling; see docs/operating/troubleshooting.md#a-disk-stalls'
+      - alert: MortarMQDiskStopped
+        expr: mortarmq_journal_current_stall_seconds > 10
+        labels: {severity: critical}
+        annotations:
+          summary: 'the disk of {{ $labels.instance }}, shard {{ $labels.shard }}, has stopped; see docs/operating/troubleshooting.md#a-disk-stalls'
       - alert: MortarMQCPUThrottled
         expr: rate(mortarmq_cpu_throttled_periods_total[5m]) > 0.01 * rate(mortarmq_cpu_periods_total[5m])
         for: 10m

@@ -130,6 +130,9 @@ type ShardLatency struct {
 	followers map[string]*Histogram
 
 	Delivery Histogram // apart from the others, because another thread writes it
+
+	// DiskStalls is derived from samples of Flushing, outside the engine.
+	DiskStalls SharedDiskStalls
 }
 
 // AddPublishes counts n publish requests to a topic that each took d.

@@ -29,6 +29,12 @@ var (
 		"mortarmq_delivery_latency_seconds of all shards, in fine buckets.")
 	slowCommits = counter("slow_commits_total",
 		"Commits and flushes that took longer than slow_commit_ms, by their longest stage.", "shard", "stage")
+	journalStalls = counter("journal_stalls_total",
+		"Journal writes that stalled on this node's disk. The threshold is between 50 and 75 ms.", "shard")
+	journalStalledTime = counter("journal_stalled_seconds_total",
+		"Time spent in stalled journal writes, including one in progress. Pauses of the process do not count.", "shard")
+	journalCurrentStall = gauge("journal_current_stall_seconds",
+		"Age of the journal write in progress if it has stalled, or 0.", "shard")
 )
 
 // diagnosticsCollector needs no snapshot, so its metrics are served even if the engine does not respond.
@@ -51,6 +57,10 @@ func (c diagnosticsCollector) Collect(ch chan<- prometheus.Metric) {
 		e.histogram(publishLatency, &s.Publish, shard)
 		e.histogram(deliveryLatency, &s.Delivery, shard)
 		e.histogram(journalFlush, &s.Flush, shard)
+		stalls := s.DiskStalls.Load()
+		e.emit(journalStalls, float64(stalls.Count), shard)
+		e.emit(journalStalledTime, stalls.Total.Seconds(), shard)
+		e.emit(journalCurrentStall, stalls.Current.Seconds(), shard)
 		for stage := range stat.Stages {
 			e.histogram(publishStage, &s.Stages[stage], shard, stage.String())
 			e.emit(slowCommits, float64(s.Slow[stage].Load()), shard, stage.String())

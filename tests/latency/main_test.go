@@ -26,6 +26,10 @@ type report struct {
 	Missing           []struct {
 		NodeID int `json:"node_id"`
 	}
+	Warnings []struct {
+		Kind, Summary string
+		NodeID        int `json:"node_id"`
+	}
 
 	text string
 }

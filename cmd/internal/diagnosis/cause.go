@@ -123,6 +123,28 @@ func (v *interval) cpuExplainsFlushes() bool {
 	return !alwaysSlow(v.flush) && v.flush.TimeAbove(slow) <= 2*(v.cpu.lost+v.paused)
 }
 
+// slowFlushesAreHidden reports whether the node is a leader whose followers committed without its slow flushes, so
+// that those explain no latency.
+func (v *interval) slowFlushesAreHidden() bool {
+	if 2*v.stages[stat.StageQuorum].TimeAbove(slow) >= v.stages[stat.StageFlush].TimeAbove(slow) {
+		return false
+	}
+	// A leader holds only so many unflushed rounds. Beyond that, publishes wait for its disk in the queue.
+	queued := v.stages[stat.StageQueue].Quantile(0.99)
+	switch {
+	case queued <= slow || queued < v.publish.Quantile(0.99)/2:
+		return true
+	case v.flush.Quantile(0.5) > slow:
+		return false
+	}
+	return v.backlogShare >= standingBacklogShare || v.flush.Quantile(1) < queued/2
+}
+
+// diskOverrulesCPU reports whether the node's disk is a better explanation than a pause or a lack of CPU time.
+func (v *interval) diskOverrulesCPU() bool {
+	return !v.cpuExplainsFlushes() && !v.slowFlushesAreHidden()
+}
+
 func (e *evidence) isSlow() bool {
 	return e.publishesAreSlow() || e.leader.delivery.Quantile(0.99) > slow
 }
@@ -130,7 +152,7 @@ func (e *evidence) isSlow() bool {
 // pausedWithoutShortage reports whether the node stopped running altogether, and no severe shortage says why.
 func (v *interval) pausedWithoutShortage() bool {
 	s := v.cpu.shortage()
-	return v.paused > 0 && v.cpuExplainsFlushes() && (s == nil || !s.severe)
+	return v.paused > 0 && !v.diskOverrulesCPU() && (s == nil || !s.severe)
 }
 
 func (e *evidence) findPause() *finding {
@@ -146,7 +168,7 @@ func (e *evidence) findPause() *finding {
 func (e *evidence) findCPUShortage() *finding {
 	v := e.leader
 	s := v.cpu.shortage()
-	if s == nil || !v.cpuExplainsFlushes() {
+	if s == nil || v.diskOverrulesCPU() {
 		return nil
 	}
 	if !s.severe && (!e.isSlow() || v.backlogShare >= standingBacklogShare) {
@@ -169,11 +191,14 @@ func (e *evidence) findSlowQuorum() *finding {
 // delayingFollower returns the follower that commits wait for, if too few are fast to form a majority with the leader.
 func (e *evidence) delayingFollower() *followerInterval {
 	v, fast := e.leader, 1
+	if v.slowFlushesAreHidden() && v.stages[stat.StageQuorum].Quantile(0.99) > slow {
+		fast = 0 // while the leader's disk stalls, the followers alone must form the majority
+	}
 	var decisive *followerInterval // the fastest of the slow followers
 	for i := range v.followers {
 		switch f := &v.followers[i]; {
 		case f.acks.Count() == 0: // it is down
-		case !e.explains(f.acks) || f.acks.TimeAbove(slow) < 2*v.flush.TimeAbove(slow):
+		case !e.explains(f.acks) || v.flushesOutweigh(f.acks):
 			fast++
 		case decisive == nil || f.acks.Quantile(0.99) < decisive.acks.Quantile(0.99):
 			decisive = f
@@ -183,6 +208,18 @@ func (e *evidence) delayingFollower() *followerInterval {
 		return nil
 	}
 	return decisive
+}
+
+// flushesOutweigh reports whether a leader's own flushes explain its latency as well as a follower's acknowledgements.
+func (v *interval) flushesOutweigh(acks stat.Distribution) bool {
+	if v.slowFlushesAreHidden() {
+		return false
+	}
+	// Occasional stalls add nothing if the usual acknowledgement already accounts for the p99.
+	if v.flush.Quantile(0.5) < slow/2 && quickest(acks) > max(slow, v.publish.Quantile(0.99)/2) {
+		return false
+	}
+	return acks.TimeAbove(slow) < 2*v.flush.TimeAbove(slow)
 }
 
 // examineFollower says why a follower is slow.
@@ -214,7 +251,7 @@ func (e *evidence) findSlowDisk() *finding {
 	v := e.leader
 	stalls := e.nodeCount == 1 && v.flush.TimeAbove(slow).Seconds() >= minStalledShare*v.duration.Seconds() &&
 		v.publish.Quantile(1) > slow
-	if !stalls && !e.explains(v.flush) {
+	if v.slowFlushesAreHidden() || (!stalls && !e.explains(v.flush)) {
 		return nil
 	}
 	if (v.cpu.KeptWaiting() || v.cpu.saturated()) && v.cpuExplainsFlushes() {

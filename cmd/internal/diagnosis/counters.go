@@ -30,6 +30,8 @@ type LatencyCounters struct {
 	Backlogged uint64                         `json:"backlogged" doc:"Publish requests that four rounds left behind"`
 	Writes     []int64                        `json:"writes" doc:"For each shard: the id of its write in progress, or 0"`
 
+	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard. 0.7.0 does not report them"`
+
 	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`
 	Followers []FollowerCounters `json:"followers" doc:"The nodes that have followed this one"`
 	Topics    []TopicCounters    `json:"topics,omitempty" doc:"With all_topics: those in use that the caller may see"`
@@ -75,6 +77,7 @@ type interval struct {
 	// backlogShare is the share of the publishes that were backlogged.
 	backlogShare float64
 	writeHangs   bool
+	stalls       stallIntervals
 	cpu          CPUUse
 	followers    []followerInterval
 	topics       []TopicCounters
@@ -98,6 +101,7 @@ func intervalOf(o *Observation) *interval {
 		paused:    micros(after.PausedUs - before.PausedUs), topicChanged: before.TopicID != after.TopicID,
 	}
 	v.cpu = after.CPU.Since(before.CPU, v.duration)
+	v.stalls = stallsBetween(before.DiskStalls, after.DiskStalls, v.duration)
 	for i := range v.stages {
 		v.stages[i] = since(after.Stages[i], before.Stages[i])
 	}

@@ -73,6 +73,19 @@ func (c cluster) backlog() {
 	c.queue(events{295 * ms: 100_000}, 98_000)
 }
 
+// hideLeaderStalls stalls the leader's disk every second while the followers commit. Rounds queue behind each stall.
+func (c cluster) hideLeaderStalls() {
+	flushes := events{ms: 8500, 50 * ms: 500, 100 * ms: 500, 150 * ms: 500}
+	c.flushes(0, flushes)
+	c[0].After.Stages[stat.StageFlush] = flushes.distribution()
+	c.commits(events{ms: 10_000})
+}
+
+func (c cluster) commits(e events) {
+	c[0].After.Stages[stat.StageQuorum] = e.distribution()
+	c.publishes(e)
+}
+
 var diagnoses = map[string]struct {
 	nodes  int
 	change func(cluster)
@@ -166,6 +179,46 @@ var diagnoses = map[string]struct {
 		c.acks(2, stalls, 0)
 	}, CauseDisk, ""},
 	"followers hide the leader's disk": {3, func(c cluster) { c.flushes(0, events{50 * ms: 200}) }, CauseDisk, "hide"},
+
+	"hidden stalls beside overload": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.backlog()
+	}, CauseOverload, ""},
+	"hidden stalls beside a quota": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.throttle(0, 40)
+		c.commits(events{ms: 9800, 60 * ms: 200})
+	}, CauseCPU, "quota"},
+	"hidden stalls beside a pause": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c[0].After.PausedUs = 5e5
+	}, CauseCPU, "did not run"},
+	"hidden stalls beside slow links": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		late := events{25 * ms: 10_000}
+		c.commits(late)
+		c.acks(1, late, 24*ms)
+		c.acks(2, late, 24*ms)
+	}, CauseNetwork, ""},
+	"hidden stalls beside slow responses": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.publishes(events{90 * ms: 10_000})
+	}, CauseUnknown, ""},
+	"stalls that a second disk sometimes shares": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.commits(events{ms: 9700, 60 * ms: 300})
+		c.acks(2, events{ms: 8500, 100 * ms: 1500}, ms)
+	}, CauseFollower, "Node 2"},
+	"stalls while a follower is down": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.down(1)
+		c.commits(events{ms: 8500, 100 * ms: 1500})
+	}, CauseDisk, "Node 0"},
+	"stalls that outlast the leader's memory": {3, func(c cluster) {
+		c.hideLeaderStalls()
+		c.publishes(events{ms: 9500, 80 * ms: 500})
+		c.queue(events{ms: 9500, 80 * ms: 500}, 300)
+	}, CauseDisk, "Node 0"},
 
 	"a follower's disk, with the other down": {3, func(c cluster) {
 		c.down(1)

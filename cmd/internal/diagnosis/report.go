@@ -41,6 +41,8 @@ type LatencyReport struct {
 	Summary string `json:"summary" doc:"What was found, for people"`
 	Remedy  string `json:"remedy,omitempty" doc:"What to do about it, for people"`
 
+	Warnings []LatencyWarning `json:"warnings,omitempty" doc:"Problems that need attention, whatever the cause is"`
+
 	Topic      string      `json:"topic,omitempty" doc:"The topic of publish and delivery; absent for all topics"`
 	DurationMs int64       `json:"duration_ms" doc:"The length of the interval"`
 	Publish    Percentiles `json:"publish" doc:"From reading a publish request to its response"`
@@ -75,6 +77,8 @@ type NodeLatency struct {
 	NodeID int         `json:"node_id" doc:"The node"`
 	Leader bool        `json:"leader" doc:"Whether it led throughout, as a standalone broker does"`
 	Flush  Percentiles `json:"flush" doc:"The writes of rounds to its disk"`
+
+	DiskStalls []ShardDiskStalls `json:"disk_stalls,omitempty" doc:"For each shard; absent if the node runs 0.7.0"`
 
 	Ack         *Percentiles `json:"ack,omitempty" doc:"For a follower: the leader's wait for its acknowledgements"`
 	RoundTripMs float64      `json:"round_trip_ms,omitempty" doc:"For a follower: the leader's latest round trip to it"`
@@ -130,6 +134,7 @@ func Diagnose(topic string, duration time.Duration, nodes []Observation) Latency
 	}
 	f := e.conclude()
 	r.Cause, r.NodeID, r.Summary, r.Remedy = f.cause, f.nodeID, f.summary, f.remedy
+	r.Warnings = e.warnOfDiskStalls()
 	return r
 }
 
@@ -154,7 +159,7 @@ func nodeLatencyOf(v, leader *interval) NodeLatency {
 		NodeID: v.nodeID, Leader: v.leads, Flush: percentilesOf(v.flush),
 		CPUUsedPercent: percent(v.cpu.UsedShare), CPUWaitPercent: percent(v.cpu.WaitShare),
 		CPUThrottledPercent: percent(v.cpu.ThrottledShare), CPUStealPercent: percent(v.cpu.StealShare),
-		PausedMs: milliseconds(v.paused),
+		PausedMs: milliseconds(v.paused), DiskStalls: v.stalls.report(),
 	}
 	if leader == nil {
 		return n

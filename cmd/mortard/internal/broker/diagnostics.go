@@ -28,8 +28,10 @@ type diagnostics struct {
 	logs     *logqueue.Queue
 }
 
-// watch reports slow commits until ctx ends.
+// watch reports slow commits and disk stalls until ctx ends.
 func (d *diagnostics) watch(ctx context.Context, log *slog.Logger) {
+	disks := stalls.DiskSampler{Latency: d.latency, Log: log}
+	go disks.Run(ctx)
 	w := stalls.Watcher{Latency: d.latency, Log: log, CPU: d.cpu.Read}
 	if d.config.StallTrace {
 		if err := d.recorder.Start(); err != nil {

@@ -31,6 +31,10 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 	}
 	for _, shard := range s.diagnostics.latency.Shards() {
 		c.Writes = append(c.Writes, shard.Flushing.Load())
+		stalls := shard.DiskStalls.Load()
+		c.DiskStalls = append(c.DiskStalls, diagnosis.DiskStallCounters{
+			Count: stalls.Count, TotalUs: stalls.Total.Microseconds(), CurrentUs: stalls.Current.Microseconds(),
+		})
 	}
 	if b := s.currentBackend(); b != nil {
 		v := b.View()

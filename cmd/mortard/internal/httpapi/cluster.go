@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
 )
@@ -39,6 +41,8 @@ type cluster struct {
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
 	OldestJobs    []oldestJob    `json:"oldest_jobs,omitempty"`
 	KafkaCluster  *KafkaCluster  `json:"kafka_cluster,omitempty" doc:"Present if several replica groups form one"`
+
+	StalledPercent *float64 `json:"disk_stalled_percent,omitempty" doc:"The share of a recent 10 s for which its disk stalled"`
 	View
 }
 
@@ -86,6 +90,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 	}
 	out.Listeners, out.DiskFreeBytes, out.Rack = a.opts.Listeners(), diskFree(snap), snap.Rack
 	out.RemovalBytes = removalPending(snap)
+	out.StalledPercent = new(stalledPercent(a.opts.Latency))
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if source, ok := a.opts.Source.(KafkaSource); ok {
 		out.KafkaCluster = source.KafkaCluster()
@@ -114,6 +119,15 @@ func diskFree(snap *admin.Snapshot) (least *uint64) {
 		}
 	}
 	return least
+}
+
+// stalledPercent returns the recent share of stalled time of the shard that stalled longest.
+func stalledPercent(latency *stat.Latency) float64 {
+	worst := 0.0
+	for _, shard := range latency.Shards() {
+		worst = max(worst, shard.DiskStalls.Load().RecentShare)
+	}
+	return math.Round(1000*worst) / 10
 }
 
 // removalPending returns the bytes that await removal in all shards.

@@ -1,4 +1,5 @@
-// Package stalls reports slow commits away from the commit path: in the log, and with an execution trace.
+// Package stalls reports slow commits and disk stalls away from the commit path: in the log, in counters, and with an
+// execution trace.
 package stalls
 
 import (
@@ -13,7 +14,7 @@ import (
 )
 
 const (
-	// logEvery is the least time between two log records, and traceEvery between two saved traces.
+	// logEvery is the least time between two log records of a kind, and traceEvery between two saved traces.
 	logEvery   = 10 * time.Second
 	traceEvery = time.Minute
 	// A write that is in progress at two checks, checkEvery apart, has stalled.
@@ -28,7 +29,8 @@ type Watcher struct {
 	// SaveTrace is nil unless traces are wanted.
 	SaveTrace func() error
 
-	nextLog, nextTrace time.Time
+	// nextFlushLog applies to the records of flushes that no publish waited for, and nextLog to the others.
+	nextLog, nextFlushLog, nextTrace time.Time
 	// counted is the number of slow commits at the last log record.
 	counted uint64
 	// cpu has the last two readings of CPU, the older one first.
@@ -100,10 +102,15 @@ func (w *Watcher) trace() {
 }
 
 func (w *Watcher) report(c stat.SlowCommit) {
-	if time.Now().Before(w.nextLog) {
+	next := &w.nextLog
+	if c.Publishes == 0 {
+		// With one limit for both, a stall that clients do not notice would suppress the records of what delays them.
+		next = &w.nextFlushLog
+	}
+	if time.Now().Before(*next) {
 		return
 	}
-	w.nextLog = time.Now().Add(logEvery)
+	*next = time.Now().Add(logEvery)
 	attrs := []any{"shard", c.Shard, "stage", c.Longest().String(), "took", c.Took.Round(time.Microsecond)}
 	for stage := range stat.Stages {
 		if d := c.Stages[stage]; d > 0 {

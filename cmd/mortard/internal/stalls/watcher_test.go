@@ -58,6 +58,21 @@ func TestWatcher_LimitsRecordsAndTraces(t *testing.T) {
 	}
 }
 
+func TestWatcher_AHiddenStallDoesNotSuppressASlowPublish(t *testing.T) {
+	records, _ := watch(t, func(s *stat.ShardLatency) {
+		for range 5 {
+			s.Check(&stat.SlowCommit{Took: 150 * ms, Stages: [stat.Stages]time.Duration{stat.StageFlush: 150 * ms}})
+			s.Check(&stat.SlowCommit{
+				Publishes: 1, Took: 200 * ms, Stages: [stat.Stages]time.Duration{stat.StageQueue: 200 * ms},
+			})
+			time.Sleep(time.Second)
+		}
+	})
+	if len(records) != 2 || !strings.Contains(records[1], "stage=queue") {
+		t.Errorf("records:\n%s", strings.Join(records, "\n"))
+	}
+}
+
 func TestWatcher_TracesAHungWriteOnce(t *testing.T) {
 	_, traced := watch(t, func(s *stat.ShardLatency) {
 		time.Sleep(4500 * time.Millisecond)

@@ -1,4 +1,4 @@
-// The figures that each node knows only of itself: its rack, its free disk space and its connections.
+// The figures that each node knows only of itself: its rack, its disk's free space and stalls, and its connections.
 
 import { get } from "./api.js";
 import { h, muted } from "./dom.js";
@@ -12,6 +12,9 @@ const askEveryMs = 10_000;
 
 /** The alert on disk space fires below this, on a broker with one shard. */
 const lowBytes = 4e9;
+
+/** The alert on disk stalls has this threshold. */
+const notableStallPercent = 2;
 
 /**
  * Returns a node's open connections by the name of their listener.
@@ -69,6 +72,16 @@ export class NodeFigures {
     const pending = nodes.length === 1 && this.#known(nodes)[0]?.removal_pending_bytes;
     const text = pending ? `${bytes(free)} (freeing ${bytes(pending)})` : bytes(free);
     return h("span", { className: full ? "bad" : free < lowBytes ? "warn" : "" }, text);
+  }
+
+  /**
+   * Shows the share of the time for which a node's disk has recently stalled.
+   * @param {NodeState} node
+   */
+  diskStalls(node) {
+    const percent = this.#known([node])[0]?.disk_stalled_percent;
+    if (percent === undefined) return muted("–");
+    return h("span", { className: percent >= notableStallPercent ? "warn" : "" }, `${Math.round(percent)}%`);
   }
 
   /**

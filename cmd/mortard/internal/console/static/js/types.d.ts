@@ -18,6 +18,7 @@ export interface Cluster {
   // A leader of release 0.4.0 has none of the optional fields.
   listeners?: Listeners;
   disk_free_bytes?: number;
+  disk_stalled_percent?: number;
   removal_pending_bytes?: number;
   rack?: string;
   blocked_groups?: { topic: string; group: string; stall: Stall }[];
@@ -376,6 +377,7 @@ export interface LatencyReport {
   publish: Percentiles;
   delivery: Percentiles;
   missing: { node_id: number; reason: string }[];
+  warnings?: { kind: string; node_id: number; summary: string; remedy: string }[];
 }
 
 export interface Percentiles {

@@ -8,6 +8,10 @@ var latencyTypes = map[string]goType{
 	"diagnosis.MissingNode":   {about: "A node without figures for the interval"},
 	"diagnosis.TopicLatency":  {about: "The publish requests to a topic in the interval"},
 
+	"diagnosis.LatencyWarning":    {about: "A problem of a node, whether or not it delays clients"},
+	"diagnosis.ShardDiskStalls":   {about: "A shard's stalled journal writes in the interval"},
+	"diagnosis.DiskStallCounters": {about: "A shard's stalled journal writes, including one in progress"},
+
 	"diagnosis.LatencyCounters":  {"A node's counts and times since it started", fields{"started_at": timestamp}},
 	"diagnosis.CPUCounters":      {about: "How the process got its CPU time. Figures that the kernel lacks are 0"},
 	"diagnosis.FollowerCounters": {about: "What this node measured of a follower while it led"},

@@ -22,6 +22,7 @@ export function latencyCard(signal, topic) {
     durationMs = laterMs;
     return [
       report.cause !== "none" && notice("warn", `Cause: ${report.cause}. ${report.summary} ${report.remedy}`),
+      ...(report.warnings ?? []).map((warning) => notice("warn", `${warning.summary} ${warning.remedy}`)),
       percentileTable(report),
       report.cause === "none" && muted(report.summary),
       ...report.missing.map((node) => muted(`Not measured: ${node.reason}.`)),

@@ -153,6 +153,7 @@ function replication(c, figures) {
     "#Connections": (n) => figures.connections([n]),
     "#Behind": (n) => known(n.lag_bytes, bytes),
     "#Flush": (n) => known(n.reachable ? n.flush_ms : undefined, duration),
+    "#Disk stalls": (n) => figures.diskStalls(n),
     "#Round trip": (n) => known(n.reachable ? n.round_trip_ms : undefined, duration),
   }));
 }
