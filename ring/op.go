@@ -94,6 +94,9 @@ type Op struct {
 	// small flush that the owner would wait for anyway, this is faster than io_uring, which involves two more threads:
 	// the kernel worker that flushes and the one that wakes the owner.
 	Inline bool
+	// MayBlock lets io_uring begin a write on the owner's thread, which saves the hop to a kernel worker. That thread
+	// can then wait for a stopped device, for example while ext4 updates the file's modification time.
+	MayBlock bool
 	// Buffered marks a Write to a file without O_DIRECT. Such writes run in order on one worker. They are quick, but
 	// may wait for the device: for the file's lock, a page that must be read, or the limit on dirty pages.
 	Buffered bool

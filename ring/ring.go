@@ -14,7 +14,7 @@
 //
 // # Goroutines
 //
-// Submit, Poll, Wait, InFlight and Close belong to one goroutine, the owner, which must be locked to its thread
+// Submit, Poll, Wait, Sleep, InFlight and Close belong to one goroutine, the owner, which must be locked to its thread
 // (runtime.LockOSThread) from the first of these calls on: the kernel refuses a ring to any other thread. New may run
 // elsewhere. Wake, Stats, Backend and Reason may be called from anywhere, even after Close.
 //
@@ -285,14 +285,33 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
-		r.pageCacheWorker.flush()
-		r.sleeping.Store(true)
-		if !r.wakeRequested.Load() && !r.workerCompletions.nonEmpty.Load() {
-			r.err = r.backend.sleep(left)
-			slept = true
-		}
-		r.sleeping.Store(false)
+		slept = r.sleepUnlessWoken(left) || slept
 	}
+}
+
+// Sleep is like Wait, but runs no Done and no Inline operation, and may return early. It lets the owner release the
+// lock that its callbacks need while it waits. Call Poll afterwards.
+func (r *Ring) Sleep(timeout time.Duration) error {
+	if r.closed {
+		return ErrClosed
+	}
+	if r.err == nil && r.inlineOps.empty() && r.localCompletions.empty() {
+		r.sleepUnlessWoken(timeout)
+	}
+	r.wakeRequested.Store(false)
+	return r.err
+}
+
+// sleepUnlessWoken sleeps in the backend, unless a wake-up or a worker's result is pending. It reports whether it slept.
+func (r *Ring) sleepUnlessWoken(timeout time.Duration) bool {
+	r.pageCacheWorker.flush()
+	r.sleeping.Store(true)
+	defer r.sleeping.Store(false)
+	if r.wakeRequested.Load() || r.workerCompletions.nonEmpty.Load() {
+		return false
+	}
+	r.err = r.backend.sleep(timeout)
+	return true
 }
 
 // Wake makes the current Wait, or else the next one, return. It is cheap, especially while the owner is awake. Any

@@ -162,6 +162,9 @@ func (b *uringBackend) queueNextPart(index uint32) {
 	default:
 		sqe.OpCode = giouring.OpWrite
 	}
+	if op.Kind != Read && !op.MayBlock {
+		sqe.Flags = giouring.SqeAsync
+	}
 }
 
 // nextSQE returns a zeroed submission entry. giouring's Prepare functions are not used, because they leave fields from
