@@ -166,6 +166,13 @@ func (d *faultDevice) Wait(timeout time.Duration) (int, error) {
 	return n + d.fail(), err
 }
 
+func (d *faultDevice) Sleep(timeout time.Duration) error {
+	if len(d.inline) > 0 {
+		return nil
+	}
+	return d.Ring.Sleep(timeout)
+}
+
 // openFaulty opens a broker whose disks f can fail, with a topic of one partition.
 func openFaulty(t testing.TB) (f *faults, o Options, e *Engine, p *peer, topic uint16) {
 	t.Helper()

@@ -188,6 +188,9 @@ func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defa
 // maxWritebackLagBytes is how much committed data may wait for its segments before the shard stops taking publishes.
 func (o *Options) maxWritebackLagBytes() int64 { return max(minWritebackLagBytes, o.MemoryBytes/2) }
 
+// maxUnflushedBytes is how much a leader may commit on its followers' disks while its own journal stalls.
+func (o *Options) maxUnflushedBytes() int64 { return o.MemoryBytes / 4 }
+
 // Validate reports every option that is out of its bounds.
 func (o *Options) Validate() error {
 	var errs []error

@@ -281,8 +281,7 @@ func (c *Coordinator) newParts(journals Log) {
 	groups := &groupCatalog{
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
 		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention,
-		membership: c.membership, postToCoordinator: post,
-		groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{},
+		membership: c.membership, groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{},
 	}
 	c.membership.expireGroup, c.membership.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
 
@@ -295,7 +294,7 @@ func (c *Coordinator) newParts(journals Log) {
 		retention: c.retention, membership: c.membership, heldDeliveries: c.heldDeliveries, groupCatalog: groups}
 	c.catalog.purger = &purger{
 		nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
-		postToCoordinator: post,
+		journals: journals, postToCoordinator: post,
 	}
 	c.definitionHandler = &definitionHandler{
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,

@@ -14,18 +14,17 @@ import (
 // groupCatalog creates, changes, resets and deletes consumer groups. A method with a done parameter calls it once,
 // later, unless the method returns an error.
 type groupCatalog struct {
-	opts              *Options
-	nodeStatus        *nodeStatus
-	meta              *metadata.State
-	metaLog           *metaLog
-	loopPauser        *loopPauser
-	sessions          *sessions
-	topicChanges      *topicChanges
-	features          *featureGate
-	spreadRules       *spreadTopicRules
-	retention         *retention
-	membership        *membership
-	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
+	opts         *Options
+	nodeStatus   *nodeStatus
+	meta         *metadata.State
+	metaLog      *metaLog
+	loopPauser   *loopPauser
+	sessions     *sessions
+	topicChanges *topicChanges
+	features     *featureGate
+	spreadRules  *spreadTopicRules
+	retention    *retention
+	membership   *membership
 
 	groupChanges changeQueue[groupKey]
 	// pendingCreationCount counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those

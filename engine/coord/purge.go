@@ -2,8 +2,10 @@ package coord
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -19,6 +21,7 @@ type purger struct {
 	loopPauser        *loopPauser
 	changes           *topicChanges
 	retention         *retention
+	journals          Log
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 }
 
@@ -63,32 +66,34 @@ func (p *purger) checkRequest(d *declareRequest, t *metadata.Topic) error {
 	return cmp.Or(p.nodeStatus.checkWritable(), p.retention.requireAllNodesSupport())
 }
 
-// resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It first waits until the delivery
-// loops have received every message whose publish was acknowledged. It then moves each bound that lies inside a delayed
-// batch back to the start of that batch. A request without bounds purges every partition completely.
+// resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It moves each bound that lies
+// inside a delayed batch back to the start of that batch. A request without bounds purges every partition completely.
 func (p *purger) resolveBounds(d *declareRequest, t *metadata.Topic) {
+	if d.purgeBounds == nil {
+		for i := range t.Partitions {
+			d.purgeBounds = append(d.purgeBounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
+		}
+		p.commitPurge(d, t, nil)
+		return
+	}
 	resume := func(err error) {
 		p.postToCoordinator(func() { p.whenNotTrimming(d, t, func() { p.commitPurge(d, t, err) }) })
 	}
-	align := func(err error) {
+	alignAgain := func(err error) {
 		if err != nil {
 			resume(err)
 		} else {
 			p.postToCoordinator(func() { p.loopPauser.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume) })
 		}
 	}
-	if d.purgeBounds != nil {
-		if !p.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(align) {
-			p.loopPauser.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, resume)
+	p.loopPauser.ensurePaused().AlignPurgeBounds(t.ID, d.purgeBounds, func(err error) {
+		// The bound may come from the OK of a publish with memory or local durability, which is not committed yet.
+		if log, ok := p.journals.(port.CommitLog); ok && errors.Is(err, protocol.CodeBeyondEnd) {
+			log.AwaitCommits(alignAgain)
+		} else {
+			resume(err)
 		}
-		return
-	}
-	for i := range t.Partitions {
-		d.purgeBounds = append(d.purgeBounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
-	}
-	if !p.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(resume) {
-		p.commitPurge(d, t, nil)
-	}
+	})
 }
 
 // commitPurge plans the purge and commits it, unless err is set or the request has been refused meanwhile.

@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 
@@ -10,24 +9,6 @@ import (
 
 // handleReset moves a group's cursors, or reports what a move would change.
 func (c *groupCatalog) handleReset(from pendingRequest, m *protocol.Declare) error {
-	request := &protocol.Declare{Topic: bytes.Clone(m.Topic), Group: bytes.Clone(m.Group), Reset: m.Reset}
-	resume := func(err error) {
-		c.postToCoordinator(func() {
-			if err == nil {
-				err = c.reset(from, request)
-			}
-			if err != nil {
-				c.sessions.refuse(from, err)
-			}
-		})
-	}
-	if c.loopPauser.ensurePaused().AwaitAcknowledgedPublishes(resume) {
-		return nil
-	}
-	return c.reset(from, request)
-}
-
-func (c *groupCatalog) reset(from pendingRequest, m *protocol.Declare) error {
 	moves := m.Reset.Options&protocol.ResetDryRun == 0
 	allowed := c.nodeStatus.checkReadable
 	if moves {

@@ -102,7 +102,7 @@ func fetchParamsOf(p *kmsg.FetchRequestTopicPartition) partitionFetchParams {
 }
 
 // engineWaitGroup waits until the engine has finished a set of requests. These are reads, or the empty appends that
-// queryPartitionEnds sends.
+// isBeyondEnd sends.
 type engineWaitGroup struct{ sync.WaitGroup }
 
 func (g *engineWaitGroup) ReadDone(*engine.Read)   { g.Done() }
@@ -466,9 +466,14 @@ func (c *conn) maxBorrowedReads() int {
 // isBeyondEnd reports whether a sequence is greater than the next one that the partition will assign. It asks the
 // shard, because producers may already have been told of offsets that reads do not return yet.
 func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
-	probe := []engine.Append{{Topic: t, Partition: partition}}
-	c.queryPartitionEnds(probe)
-	return probe[0].Code != 0 || sequence > probe[0].Last+1
+	var g engineWaitGroup
+	g.Add(1)
+	// An append without a batch stores nothing, and only reports the partition's last sequences.
+	probe := engine.Append{Topic: t, Partition: partition, Sink: &g}
+	c.ensureIngress().Append(&probe)
+	c.flushIngress()
+	g.Wait()
+	return probe.Code != 0 || sequence > probe.Last+1
 }
 
 // awaitRecords waits until a watch fires, memory is granted, or it is time to try again. If poll is set, it waits at

@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"math"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -29,15 +28,12 @@ const firstVersionWithMaxTimestamp = 7
 // partition begins and ends.
 const sequencePastAnyEnd = math.MaxInt64
 
-// localFlushTimeout bounds how long a request waits for this node to flush what it has acknowledged.
-const localFlushTimeout = 3 * time.Second
-
 // partitionExtent is the range of a partition's committed sequences.
 type partitionExtent struct {
 	topic                        *coord.Topic
 	partition                    uint16
 	oldestSequence, lastSequence uint64
-	flushedSequence              uint64 // the last sequence that this node has flushed, stable or not
+	committedSequence            uint64 // the last committed sequence, stable or not
 	errorCode                    int16
 	// readCommitted is set if lastSequence must stop before the partition's oldest open transaction.
 	readCommitted bool
@@ -52,52 +48,17 @@ func (c *conn) readAndWait(r *engine.Read) {
 	c.flushAndAwaitReads(&g)
 }
 
-// queryPartitionEnds asks the shards where partitions end, and waits for the results. A probe is an append without a
-// batch, which stores nothing and only reports the partition's last sequences.
-func (c *conn) queryPartitionEnds(probes []engine.Append) {
-	var g engineWaitGroup
-	g.Add(len(probes))
-	for i := range probes {
-		probes[i].Sink = &g
-		c.ensureIngress().Append(&probes[i])
-	}
-	c.flushIngress()
-	g.Wait()
-}
-
-// measureExtents finds where the given partitions begin and end. It skips those that already have an error. It asks the
-// shards as well as the delivery loops, because the latter can lag: a leader may acknowledge a round once its followers
-// have stored it, but its delivery loops get the round only after its own disk has stored it too.
+// measureExtents finds where the given partitions begin and end. It skips those that already have an error.
 func (c *conn) measureExtents(extents []partitionExtent) {
-	var probes []engine.Append
-	var probed []*partitionExtent
+	var measured []*partitionExtent
 	for i := range extents {
 		if e := &extents[i]; e.errorCode == 0 {
 			c.readExtent(e)
-			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
-		}
-	}
-	c.queryPartitionEnds(probes)
-	deadline := time.Now().Add(localFlushTimeout)
-	for i, e := range probed {
-		switch acknowledged := probes[i].Committed; {
-		case !e.readCommitted:
-			e.lastSequence = max(e.lastSequence, acknowledged)
-		case e.errorCode == 0 && e.flushedSequence < acknowledged: // only the delivery loop knows if they are stable
-			r := engine.Read{
-				Topic: e.topic, Partition: e.partition, From: acknowledged, MaxBytes: 1, Uncommitted: true,
-				Wait: max(time.Until(deadline), 0),
-			}
-			c.readAndWait(&r)
-			r.Release()
-			c.readExtent(e)
-			if e.errorCode == 0 && e.flushedSequence < acknowledged {
-				e.errorCode = api.ErrNotLeaderOrFollower // clients retry it
-			}
+			measured = append(measured, e)
 		}
 	}
 	if !c.stillLeads() {
-		for _, e := range probed {
+		for _, e := range measured {
 			e.errorCode = api.ErrNotLeaderOrFollower
 		}
 	}
@@ -106,7 +67,7 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 func (c *conn) readExtent(e *partitionExtent) {
 	r := engine.Read{Topic: e.topic, Partition: e.partition, From: sequencePastAnyEnd, Uncommitted: !e.readCommitted}
 	c.readAndWait(&r)
-	e.oldestSequence, e.lastSequence, e.flushedSequence, e.errorCode =
+	e.oldestSequence, e.lastSequence, e.committedSequence, e.errorCode =
 		r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
 }
 

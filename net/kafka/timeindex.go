@@ -70,7 +70,7 @@ func (s *timeSearch) findLatest() record.TimeMatch {
 // to the time index, may have a timestamp of at least boundMs.
 func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.TimeMatch) {
 	s.maxScannedMs, s.maxSkippedMs = math.MinInt64, math.MinInt64
-	end := max(s.extent.lastSequence, s.extent.flushedSequence) + 1
+	end := s.extent.committedSequence + 1
 	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.errorCode == 0; {
 		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.TopicUsesAppendTime}
 		s.read(&engine.Read{From: from, Times: &q})

@@ -23,20 +23,9 @@ func (s *Service) AlignPurgeBounds(topic uint16, bounds []protocol.PurgeBound, d
 		p := d.ensurePartition(topic, b.Partition)
 		if b.Before == protocol.PurgeAll || b.Before <= uint64(p.Last)+1 {
 			alignPurgeBound(&d.delayedScanner, p, b, finish)
-			continue
+		} else {
+			finish(errBeyondEnd(p, b.Before))
 		}
-		awaitCommitBarrier(&d.tableWriter, func(err error) {
-			switch {
-			case errors.Is(err, protocol.CodeFeatureNotEnabled):
-				finish(errEndUnconfirmed(p, b.Before))
-			case err != nil:
-				finish(err)
-			case b.Before > uint64(p.Last)+1:
-				finish(errBeyondEnd(p, b.Before))
-			default:
-				alignPurgeBound(&d.delayedScanner, p, b, finish)
-			}
-		})
 	}
 }
 
@@ -68,14 +57,6 @@ func alignPurgeBound(scans *logread.DelayedScanner, p *partition, b *protocol.Pu
 func errBeyondEnd(p *partition, before uint64) error {
 	return fmt.Errorf("the next sequence of partition %d is %d, so %d is beyond its end, and nothing was removed: %w",
 		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
-}
-
-// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where awaitCommitBarrier is not available to confirm the
-// end of the partition. The bound may in fact be valid, if the leader's own disk lags behind its followers.
-func errEndUnconfirmed(p *partition, before uint64) error {
-	return fmt.Errorf("this node has partition %d only up to sequence %d, so nothing before %d was removed. "+
-		"Check the bound and try again. Only a finalized cluster can confirm where a partition ends: %w",
-		p.id, p.Last, before, protocol.CodeFeatureNotEnabled)
 }
 
 // doneAfterNCalls returns a function that must be called n times, from any goroutines. The last of those calls passes

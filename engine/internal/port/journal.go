@@ -51,12 +51,12 @@ type JournalLog interface {
 	FlushJournal(journal int)
 }
 
-// EarlyAckLog is an optional interface of a Log. A leader sends a round's OKs as soon as a majority has the round. That
-// may be before the leader's own flush, which the delivery loops must wait for. This interface tells them when that is
-// the case.
-type EarlyAckLog interface {
-	// AcknowledgedUnflushed reports whether a committed round still waits for this node's flush.
-	AcknowledgedUnflushed(journal int) bool
+// CommitLog is an optional interface of a Log, for waiting until accepted publishes are visible. A publish with memory
+// or local durability gets its OK before that.
+type CommitLog interface {
+	// AwaitCommits calls done once every record that the journals have appended so far has been passed to
+	// Coordinator.CommitRound, or with an error if that cannot be confirmed. done runs on a shard and must not block.
+	AwaitCommits(done func(error))
 }
 
 // WriteLog is an optional interface of a Log, for proposing an atomic Write. Without it, every Write is refused.

@@ -54,9 +54,8 @@ func (q *publishBacklog) appendPublishes() {
 	q.noteAppendedSince(before)
 }
 
-// busyTopicsMustWait reports whether topics with a backlog must pause. They pause while writeback lags, and while
-// publishes are throttled for a follower's catch-up. They also pause while too many bytes are uncommitted, but only if
-// low-traffic topics are publishing too.
+// busyTopicsMustWait reports whether topics with a backlog must pause. They pause whenever all bulk writes do. They also
+// pause while too many bytes are uncommitted, but only if low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
 	s := q.shard
 	return s.mustPauseBulkWrites() || (s.repl != nil && q.Contended() && s.repl.commitWindowFull())

@@ -17,7 +17,7 @@ func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 				return
 			}
 			if last == 0 {
-				last = s.topicIDRecycler.newestRoundNumber()
+				last = s.newestRoundNumber()
 			}
 			pending := s.journal.NextRound() <= last ||
 				(s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -28,7 +29,7 @@ type pendingResponse struct {
 }
 
 // pendingRound holds the responses to send when a round commits. The round is either gathering (being filled) or in
-// flight (submitted to the disk, but not yet passed to the coordinator and the store).
+// flight (submitted to the disk, but not yet passed to the store).
 type pendingRound struct {
 	number    wal.RoundNumber
 	responses []pendingResponse
@@ -165,6 +166,7 @@ func (s *Shard) commitStandaloneRound(r *wal.Round, pending *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
 	urgent := s.handOverRound(r)
+	s.sendToStore(r)
 	s.respondCommitted(pending)
 	s.flushClients()
 	s.scheduleWakeups(bytes, urgent)
@@ -192,26 +194,37 @@ func (s *Shard) markCommitted(r *wal.Round) {
 	}
 }
 
-// handOverRound passes a committed and flushed round to the coordinator and the store, and takes over the caller's
-// reference to it. It reports whether the coordinator must be woken at once, because someone waits for the round.
+// handOverRound passes a committed round to the coordinator, which makes it visible. r is borrowed. The result reports
+// whether the coordinator must be woken at once, because someone waits for the round.
 func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	if r.Number > s.journal.Flushed() {
-		invariant.Fail("shard.handover_after_flush", "shard", s.id, "round", r.Number, "flushed", s.journal.Flushed())
+		if !s.writesBehind {
+			invariant.Fail("shard.handover_after_flush", "shard", s.id, "round", r.Number,
+				"flushed", s.journal.Flushed())
+		}
+		s.journalLag.markVisible(r.Number)
 	}
+	s.countCommitted(r)
 	r.Retain()
 	urgent = s.coord.CommitRound(s.id, r)
-	s.sendToStore(r)
+	s.commitWaiters.releaseUpTo(r.Number)
 	return urgent
 }
 
-// sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
-func (s *Shard) sendToStore(r *wal.Round) {
+func (s *Shard) countCommitted(r *wal.Round) {
 	s.stats.CommittedRoundCount.Add(1)
 	s.stats.CommittedRecordCount.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
 	s.stats.EvictedWindowCount.Store(s.dedup.EvictedWindowCount)
+}
+
+// sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
+func (s *Shard) sendToStore(r *wal.Round) {
+	if r.Number > s.journal.Flushed() && !mutant.Is("store-before-flush") {
+		invariant.Fail("shard.store_after_flush", "shard", s.id, "round", r.Number, "flushed", s.journal.Flushed())
+	}
 	s.journal.SetCommitted(r.Number)
-	s.lastHandedOverRound = r.Number
+	s.lastStoredRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
 	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >=
 		max(capacity/sweepsPerJournalCycle, s.storeLoop.minSweepBytes.Load()) {
@@ -219,6 +232,7 @@ func (s *Shard) sendToStore(r *wal.Round) {
 		s.storeLoop.requestSweep()
 	}
 	s.storeLoop.addRound(r)
+	s.journalLag.markStored(s.lastStoredRound)
 }
 
 // scheduleWakeups wakes the coordinator and the store, now or later, for committed rounds that were just queued for
@@ -289,12 +303,10 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 }
 
 // respondOK queues an OK for each request that a pendingResponse covers. They reach the client no later than the next
-// flushClients, unless heldTxnAppends delays them.
+// flushClients.
 func (s *Shard) respondOK(a *pendingResponse) {
 	if a.appendReq != nil {
-		if !s.heldTxnAppends.maybeHold(s, a) {
-			finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
-		}
+		finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
 		return
 	}
 	r := &s.pendingOKBatch
@@ -347,7 +359,6 @@ func (s *Shard) markClientForFlush(c port.Client) {
 
 // flushClients flushes each connection that got responses.
 func (s *Shard) flushClients() {
-	s.heldTxnAppends.releaseReady(s)
 	s.deliverOKResponses()
 	port.FlushAll(s.clientsToFlush)
 	clear(s.clientsToFlush)
@@ -381,6 +392,7 @@ func (s *Shard) fail(err error) {
 // refuseUncommitted sends an error to every publish that waits for a commit. The messages stay in their rounds, so they
 // may still be committed later.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
+	s.commitWaiters.refuseAll(f)
 	s.refuseResponses(&s.gatheringRound, f)
 	for i := range s.inFlightRounds.Len() {
 		s.refuseResponses(s.inFlightRounds.At(i), f)

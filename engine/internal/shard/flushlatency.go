@@ -58,12 +58,6 @@ func (p *flushLatencyEstimator) add(d time.Duration) {
 	}
 }
 
-// recentSamplesSlow reports whether two of the last three samples were slow.
-func (p *flushLatencyEstimator) recentSamplesSlow() bool {
-	_, _, median := p.recentSamples.newestFastestMedian()
-	return median > slowFlushThreshold
-}
-
 // get returns the estimate, or 0 if there is none yet.
 func (p *flushLatencyEstimator) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
 

@@ -153,7 +153,7 @@ func (r *replication) truncateFrom(from replica.Index) {
 			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
-		if f.Back().repl.committedAndResponded {
+		if f.Back().repl.handedOver {
 			invariant.Fail("shard.committed_never_discarded", "shard", r.shard.id, "round", f.Back().repl.point,
 				"from", from)
 		}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -96,37 +95,4 @@ func (j *journalPort) OpenGates(journal int, list []port.Gate) {
 			s.setTxnGate(&list[i], true)
 		}
 	})
-}
-
-// heldTxnAppends delays the outcome of transactional appends until the delivery loop has been given their rounds.
-//
-// A leader responds as soon as a majority has a round, which may be before its own flush. Without the delay, the
-// producer could then commit the transaction, which is recorded in journal 0. A backup taken at that moment would hold
-// the commit without the transaction's batches.
-type heldTxnAppends struct{ container.Deque[heldTxnAppend] }
-
-type heldTxnAppend struct {
-	pendingResponse
-	round wal.RoundNumber
-}
-
-// maybeHold queues the outcome of a successful append if it must not be reported yet, and reports whether it did.
-func (h *heldTxnAppends) maybeHold(s *Shard, a *pendingResponse) bool {
-	if !a.appendReq.Transactional || s.id == 0 || s.repl == nil {
-		return false
-	}
-	n := s.repl.respondedRoundCount()
-	if n > 0 {
-		h.Push(heldTxnAppend{*a, s.inFlightRounds.At(n - 1).number})
-	}
-	return n > 0
-}
-
-// releaseReady reports the outcomes whose rounds have been handed over. It reports all of them once this node has
-// failed or stopped leading, because the node can then neither start a backup nor commit a transaction.
-func (h *heldTxnAppends) releaseReady(s *Shard) {
-	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
-		a := h.Pop()
-		finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
-	}
 }

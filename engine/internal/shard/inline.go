@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -15,6 +16,10 @@ import (
 // its disk write. So an event loop that has little work and finds the shard asleep runs the shard's turn on its own
 // thread: it fills a round, writes it, commits it, responds and delivers. A delivery loop does the same for its ledger
 // records. Requests that arrive meanwhile wait in the sockets and form the next round.
+//
+// A leader's inline turn never waits for the disk. It sends the round to the followers, and leaves the write to the
+// shard's goroutine, which owns the ring. Further turns can run inline during that write, so the thread that reads a
+// follower's acknowledgement also commits and delivers.
 //
 // Under heavy load the shards do not sleep, so nothing runs inline. At some lighter loads the shards sleep although
 // inline execution is slower; contention.go detects those loads.
@@ -35,19 +40,22 @@ const (
 	slowWriteInlinePause     = 200 * time.Millisecond
 )
 
-// inlineExecutor is a Device that can run a disk operation on the calling thread, whichever that is; see
-// ring.Ring.Execute.
+// inlineExecutor is a Device that supports turns on other threads; see the methods of ring.Ring.
 type inlineExecutor interface {
 	Execute(op *ring.Op)
+	Sleep(timeout time.Duration) error
 }
 
 // inlineTurnState holds the state of inline turns: turns of the shard that another thread runs while the shard sleeps.
 // During such a turn it also serves as the journal's wal.Disk.
 type inlineTurnState struct {
 	// executor runs the operations. It is nil if the device cannot run them on other threads.
-	executor  inlineExecutor
+	executor inlineExecutor
+	// queuedOps holds the journal's writes until Poll executes them, or the shard's goroutine submits them.
 	queuedOps []*ring.Op
-	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
+	// delegatedWriteCount counts the turns that left a write to the shard's goroutine.
+	delegatedWriteCount atomic.Uint64
+	// shardAsleep is set while the shard's goroutine sleeps and other threads may run turns.
 	shardAsleep bool
 	// journalStepAt is when the shard's goroutine must next call Journal.Step. wroteSinceJournalStep is set if an
 	// inline turn has written since the last such call.
@@ -96,25 +104,49 @@ func (d *inlineTurnState) Poll() (n int) {
 	return n
 }
 
+// submitQueuedOps passes the writes that inline turns have left to the shard's device. Only the shard's goroutine may
+// call it.
+func (d *inlineTurnState) submitQueuedOps(disk runloop.Device) {
+	for _, op := range d.queuedOps {
+		disk.Submit(op)
+	}
+	clear(d.queuedOps)
+	d.queuedOps = d.queuedOps[:0]
+}
+
 // waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
-// arrives. If no disk operation is in flight, other threads may run the shard's turns inline meanwhile.
-func (s *Shard) waitForWork(next time.Duration) error {
+// arrives. Other threads may run the shard's turns inline meanwhile, if allowsInlineTurns says so.
+func (s *Shard) waitForWork(next time.Duration) (err error) {
 	due := min(next, s.gatheringRoundHold.deadline(s.cfg.Now()))
-	timeout := s.sleepTimeout(due)
-	allowInline := s.supportsInlineTurns() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
-		(s.repl == nil || s.repl.inSteadyState())
-	if !allowInline {
-		_, err := s.disk.Wait(timeout)
+	if timeout := s.sleepTimeout(due); timeout == 0 || !s.allowsInlineTurns() {
+		_, err = s.disk.Wait(timeout)
 		return err
 	}
-	l := &s.inlineState
+	l, idle := &s.inlineState, s.journal.Idle()
 	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
 	l.alarm.setDeadline(due)
 	s.turnMu.Unlock()
-	err := s.sleepUntilAlarm()
+	if idle {
+		err = s.sleepUntilAlarm()
+	} else {
+		err = l.executor.Sleep(s.cfg.TimeoutUntil(l.alarm.arm())) // Wait would run completions without the lock
+	}
 	s.turnMu.Lock()
 	l.shardAsleep = false
+	l.submitQueuedOps(s.disk)
+	if !idle {
+		s.disk.Poll()
+	}
 	return err
+}
+
+// allowsInlineTurns reports whether other threads may run turns during the sleep that the shard is about to begin.
+func (s *Shard) allowsInlineTurns() bool {
+	if !s.supportsInlineTurns() || s.mustPoll() || (s.repl != nil && !s.repl.inSteadyState()) {
+		return false
+	}
+	_, bytes := s.journal.Gathered()
+	return s.journal.Idle() || (s.writesBehind && bytes <= wal.DefaultInlineRoundBytes)
 }
 
 // sleepUntilAlarm waits for a wake-up or for the alarm's deadline, without holding turnMu. If another thread moves the
@@ -169,7 +201,7 @@ func (s *Shard) runInline() (urgent bool) {
 func (s *Shard) inlineTurn() (wake bool) {
 	l := &s.inlineState
 	now := s.cfg.Now()
-	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDiskDetector.isSlow.Load() {
+	if !l.shardAsleep || (!s.writesBehind && (now < l.pausedUntil || s.cfg.slowDiskDetector.isSlow.Load())) {
 		return true
 	}
 	l.turnRunning.Store(true)
@@ -182,7 +214,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 	s.journal.SetDisk(l)
 	s.submitRounds()
 	s.flushClients() // send the OKs that need no flush before the write blocks
-	wrote := l.Poll() > 0
+	wrote := !s.writesBehind && l.Poll() > 0
 	s.journal.SetDisk(s.disk)
 	began := now
 	now = s.cfg.Now()
@@ -205,7 +237,13 @@ func (s *Shard) inlineTurn() (wake bool) {
 		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
 		l.followerBacklogDetector.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
-	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !s.gatheringRoundHold.holding) || s.mustPoll()
+	if len(l.queuedOps) > 0 {
+		l.delegatedWriteCount.Add(1)
+		return true
+	}
+	// The completion of a write in flight wakes the shard, and so does the end of a hold.
+	wakesLater := (s.writesBehind && s.journal.InFlight() > 0) || s.gatheringRoundHold.holding
+	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !wakesLater) || s.mustPoll()
 }
 
 // mayWriteInline reports whether an inline turn may go on to write the records or rounds that it has collected. It also
@@ -215,8 +253,10 @@ func (s *Shard) mayWriteInline() bool {
 	switch {
 	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.inSteadyState()):
 		return false
+	case s.writesBehind:
+		return true // the turn does not wait for the write
 	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
-		return true // there is nothing to write, as after a follower's acknowledgement
+		return true // there is nothing to write
 	}
 	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inlineState.followerBacklogDetector.inlineSuspended()
 }
@@ -245,20 +285,20 @@ func (l *inlineTurnState) recordWrite(now, took time.Duration) {
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. The parameter control is true if
 // work was also queued for the coordinator or a delivery loop.
 //
-// RunInline sleeps for the rest of the commit interval if the work committed a round, or if contention moved the write
-// to the shard's thread. Requests accumulate in the sockets meanwhile and share the next flush. Holding the round open
-// instead would wake a thread for each request.
+// RunInline sleeps for the rest of the commit interval if the work committed a round, or left its write to the shard's
+// thread. Requests accumulate in the sockets meanwhile and share the next flush. Holding the round open instead
+// would wake a thread for each request.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
 	if interval == 0 || cfg.Simulated || cfg.Coordinator.Streaming() {
 		set.runInline(control)
 		return
 	}
-	began, before := cfg.Now(), set.committedRoundCount()
+	began, before := cfg.Now(), set.roundActivity()
 	set.runInline(control)
 	// Only writes update the contention estimate, so it is ignored once writes have stopped.
 	writing := began-time.Duration(cfg.contention.lastWriteEndedNs.Load()) < 2*interval+slowFlushThreshold
-	if set.committedRoundCount() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
+	if set.roundActivity() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
@@ -292,10 +332,10 @@ func (set Set) runInline(control bool) {
 	c.Nudge()
 }
 
-// committedRoundCount returns the number of rounds that all shards have committed.
-func (set Set) committedRoundCount() (n uint64) {
+// roundActivity returns a number that grows whenever a shard commits a round, or a leader's inline turn starts one.
+func (set Set) roundActivity() (n uint64) {
 	for _, s := range set {
-		n += s.stats.CommittedRoundCount.Load()
+		n += s.stats.CommittedRoundCount.Load() + s.inlineState.delegatedWriteCount.Load()
 	}
 	return n
 }

@@ -26,7 +26,7 @@ func followerShard(t *testing.T) *Shard {
 }
 
 func committedRound(index replica.Index) pendingRound {
-	return pendingRound{repl: replicaRound{point: replica.Point{Epoch: 2, Index: index}, flushed: true, committedAndResponded: true}}
+	return pendingRound{repl: replicaRound{point: replica.Point{Epoch: 2, Index: index}, flushed: true, handedOver: true}}
 }
 
 func TestInvariants_FireOnABrokenShard(t *testing.T) {
@@ -54,6 +54,8 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			})
 		},
 		"shard.handover_after_flush": func(s *Shard) { s.handOverRound(&wal.Round{Number: 1}) },
+		"shard.store_after_flush":    func(s *Shard) { s.sendToStore(&wal.Round{Number: 1}) },
+		"store.request_handled":      func(s *Shard) { s.storeLoop.changeFiles(storeMessage{kind: storeRead}) },
 		"shard.handover_in_order": func(s *Shard) {
 			s.repl.historyStartIndex = 3
 			s.repl.history.Push(historyRound{})

@@ -62,7 +62,6 @@ func (r *replication) stepDown(f *port.Refusal) {
 	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbeRoundSealed =
 		false, false, false, nil, nil
 	r.notLeaderRefusal = f
-	r.shard.journal.SetSlow(false)
 	r.shard.refuseUncommitted(f)
 	r.shard.journal.Discard()
 	r.shard.gatheringRoundHold.release()
@@ -77,6 +76,10 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 	}
 	r.dropIncoming()
 	r.shard.journal.Discard()
+	if len(r.peerIDs) > 0 { // without followers, every commit needs this node's write
+		r.shard.writesBehind = true
+		r.shard.journal.SetBacklog(r.shard.cfg.MaxUnflushedBytes)
+	}
 	r.topicDropRoundIndex = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
 		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(),
@@ -99,17 +102,17 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 }
 
 // maybeSealRound starts the write of the round being filled, if it is ready, and sends the round to the followers at
-// once, so that the disks of all nodes work at the same time. Normally the round waits for this node's previous write.
-// If the local disk is slow, it waits only until the previous round is committed.
+// once, so that the disks of all nodes work at the same time. The round waits until the previous one is flushed here or
+// committed, whichever comes first.
 func (r *replication) maybeSealRound() {
 	s := r.shard
-	s.journal.SetSlow(s.cfg.slowDiskDetector.isSlow.Load())
 	records, _ := s.journal.Gathered()
 	if s.journal.Busy() || s.journal.Err() != nil || (records == 0 && !r.needsOpeningRound && !r.needsProbeRound) {
 		return
 	}
 	prev, ahead := r.log.Last(), s.journal.DeviceFull()
-	if (ahead && r.log.Commit() < prev.Index) || (records > 0 && s.maybeHoldRound(records)) {
+	awaitsPrevious := ahead && (r.log.Commit() < prev.Index || mutant.Is("seal-waits-for-flush"))
+	if awaitsPrevious || (records > 0 && s.maybeHoldRound(records)) {
 		return
 	}
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}
@@ -139,9 +142,9 @@ func (r *replication) maybeSealRound() {
 		s.freeResponseLists = s.freeResponseLists[:n-1]
 	}
 	r.sendToFollowers()
-	if ahead && !r.loggedSlowDisk {
-		r.loggedSlowDisk = true
-		r.logger.Debug("the leader's disk is slow; rounds no longer wait for it", logevent.AheadOfDisk.Attr())
+	if ahead && !r.loggedAheadOfDisk {
+		r.loggedAheadOfDisk = true
+		r.logger.Debug("sealed a round before the leader's previous write had ended", logevent.AheadOfDisk.Attr())
 	}
 	if ahead && mutant.Is("waiting-round-votes") {
 		r.log.Flushed(stamp.Ticket)
@@ -171,7 +174,7 @@ func (r *replication) measureCommit(round *replicaRound) {
 // commitWindowFull reports whether the bytes that are submitted but not yet committed have reached the limit of
 // r.commitWindow.
 func (r *replication) commitWindowFull() bool {
-	rounds, committed := &r.shard.inFlightRounds, r.respondedRoundCount()
+	rounds, committed := &r.shard.inFlightRounds, r.handedOverRoundCount()
 	if committed == rounds.Len() {
 		return false
 	}

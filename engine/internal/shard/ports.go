@@ -48,10 +48,6 @@ func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
 	return j.shards[journal].inbox.PushQuietly(inboxMessage{kind: msgAtomicWrite, write: w})
 }
 
-func (j *journalPort) AcknowledgedUnflushed(journal int) bool {
-	return j.shards[journal].hasAckedUnflushedRound.Load()
-}
-
 func (j *journalPort) Flush() {
 	for journal := range j.shards {
 		j.FlushJournal(journal)

@@ -130,7 +130,7 @@ func (s *Shard) BeginCatchup(
 func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	f := r.catchupReceiver
 	if f == nil {
-		f = &catchupReceiver{repl: r, lastStoredRound: r.shard.lastHandedOverRound}
+		f = &catchupReceiver{repl: r, lastStoredRound: r.shard.lastStoredRound}
 		f.saveRecoveredRounds()
 		r.discardUncommitted(floor)
 		r.shard.coord.Silence(r.shard.id)
@@ -613,6 +613,7 @@ func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
 	f.payloadBytesPerRound.Pop()
 	f.lastStoredRound = round.Number
 	round.Retain()
+	s.countCommitted(round)
 	s.sendToStore(round)
 	s.storeLoop.inbox.Nudge()
 	if f.finalRoundSealed && f.payloadBytesPerRound.Len() == 0 {

@@ -69,7 +69,7 @@ func (h recoveryHandler) Purged(topic uint16) bool {
 // InitFromRecovery initializes the shard's sequences from rec, the result of Open. Call it once all journals are open.
 // epoch is the highest epoch found in any journal.
 func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
-	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
+	s.epoch, s.lastStoredRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
 		s.lastUnwrittenRecoveredRound = rec.Unwritten[n-1].Number
 	}

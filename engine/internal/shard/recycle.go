@@ -71,7 +71,7 @@ func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
 func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
 	s := r.shard
 	r.savedIncarnationState = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
-	s.saveDedupSnapshot(max(s.lastHandedOverRound, purged))
+	s.saveDedupSnapshot(max(s.lastStoredRound, purged))
 	s.storeLoop.post(func() {
 		s.storeLoop.segmentStore.Revive(func() {
 			s.storeLoop.incarnations = table
@@ -95,7 +95,7 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 // startAnnouncement makes the leader begin to adopt a new table of topic incarnations and to replicate it. The shard
 // has already dropped the deleted topics, so rounds after the current one hold none of their records.
 func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
-	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.newestRoundNumber()
+	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.shard.newestRoundNumber()
 }
 
 // advanceAnnouncement continues the work that startAnnouncement began, through as many phases as it can without
@@ -116,20 +116,12 @@ func (r *topicIDRecycler) advanceAnnouncement() {
 			s.handleAppendError(err)
 			return
 		}
-		r.phase, r.awaitedRound = announceCommitting, r.newestRoundNumber()
+		r.phase, r.awaitedRound = announceCommitting, r.shard.newestRoundNumber()
 	}
 	if r.phase == announceCommitting && r.awaitedRoundCommitted() {
 		r.phase = announceIdle
 		s.coord.IncarnationsCommitted()
 	}
-}
-
-// newestRoundNumber returns the number of the newest round, counting the one that is gathering.
-func (r *topicIDRecycler) newestRoundNumber() wal.RoundNumber {
-	if records, _ := r.shard.journal.Gathered(); records > 0 {
-		return r.shard.journal.NextRound()
-	}
-	return r.shard.journal.NextRound() - 1
 }
 
 // awaitedRoundCommitted reports whether the rounds up to r.awaitedRound have gone to the store.

@@ -40,9 +40,9 @@ type replicaRound struct {
 	sealedAt    time.Duration
 	// cumulativeBytes is the value of replication.sealedBytes just after this round was sealed.
 	cumulativeBytes int64
-	// flushed is set once the round is on this node's disk. committedAndResponded is set once it is committed and its
-	// producers have their responses.
-	flushed, committedAndResponded bool
+	// flushed is set once the round is on this node's disk. handedOver is set once it is committed, the coordinator has
+	// it, and its producers have their responses.
+	flushed, handedOver bool
 	// recoveredUncommitted is set if recovery found the round in the journal and did not know it to be committed.
 	recoveredUncommitted bool
 }
@@ -139,9 +139,8 @@ type replication struct {
 	// SealProbeRound or ResampleFlushLatency waits for a round. Either makes the leader seal a round even if it is
 	// empty.
 	needsOpeningRound, needsProbeRound bool
-	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
-	loggedSlowDisk bool
-	heldAcks       heldFollowerAcks
+	// loggedAheadOfDisk is set once the leader has logged that a round did not wait for its previous write.
+	loggedAheadOfDisk bool
 	// onEpochOpened and onProbeRoundSealed are the callbacks of Lead and SealProbeRound.
 	onEpochOpened      func()
 	onProbeRoundSealed func(replica.Index)
@@ -210,13 +209,10 @@ func (r *replication) handleFrame(pf *peerFrame) {
 			r.ackTimers[i].onAck(f.Index, pf.arrivedAt, r.sealedAt)
 		}
 		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrivedAt)
-		// If the local disk has stalled only once, hold the acknowledgement briefly so that the local write can finish
-		// first; see heldFollowerAcks.
-		if r.shard.cfg.slowDiskDetector.isSlow.Load() && !r.flushLatencyEstimators[0].recentSamplesSlow() &&
-			r.heldAcks.maybeHold(pf, r.shard.journal.WritingSince()) {
-			return
+		if r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
+			r.lastCommitAdvancingPeer = pf.peer
+			r.advanceCommit()
 		}
-		r.applyFollowerAck(pf)
 	case frameReject:
 		f := &pf.rejectFrame
 		r.logDivergence(pf.peer, r.log.Rejected(pf.peer, f.Epoch, f.Instance, f.Verdict, f.End))
@@ -228,22 +224,6 @@ func (r *replication) handleFrame(pf *peerFrame) {
 		r.catchupReceiver.enqueueFrame(pf)
 	}
 	pf.recycle()
-}
-
-func (r *replication) applyFollowerAck(pf *peerFrame) {
-	if f := &pf.flushedFrame; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
-		r.lastCommitAdvancingPeer = pf.peer
-		r.advanceCommit()
-	}
-}
-
-// applyHeldFollowerAcks applies the followers' acknowledgements that were held back for this node's write, once that
-// write has ended or the hold has timed out.
-func (r *replication) applyHeldFollowerAcks() {
-	for _, pf := range r.heldAcks.takeReadyFrames(r.shard.cfg.Now, r.shard.journal.WritingSince()) {
-		r.applyFollowerAck(pf)
-		pf.recycle()
-	}
 }
 
 // logDivergence logs err, the reason why replication to a peer cannot proceed. It does nothing if err is nil.
@@ -310,31 +290,29 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	case r.catchupReceiver != nil:
 		r.catchupReceiver.onRoundFlushed(round)
 	}
-	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 &&
-		!slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
-		round.Retain()
-		r.shard.scheduleWakeups(0, r.shard.coord.CommitRound(r.shard.id, round))
+	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 {
+		r.exposeUncommitted(round)
 	}
 	if r.leading {
 		r.shard.submitNextRoundIfLarge() // this may append to f, so entries are looked up again below
 		// Send the OKs of publishes with local durability, but only while this node can commit. Otherwise another node
 		// may already lead without this round.
-		if at >= 0 && !f.At(at).repl.committedAndResponded && r.readOnlyRefusal.Load() == nil {
+		if at >= 0 && !f.At(at).repl.handedOver && r.readOnlyRefusal.Load() == nil {
 			r.shard.respondLocalDurability(f.At(at))
 		}
 	}
 	r.advanceCommit()
 }
 
-// respondedRoundCount returns how many rounds at the front of Shard.inFlightRounds are committed. It uses a binary
-// search, because a slow disk can leave thousands of them waiting for their flush.
-func (r *replication) respondedRoundCount() int {
+// handedOverRoundCount returns how many rounds at the front of Shard.inFlightRounds the coordinator has. It uses a
+// binary search, because a slow disk can leave thousands of them waiting for their flush.
+func (r *replication) handedOverRoundCount() int {
 	f := &r.shard.inFlightRounds
-	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.committedAndResponded })
+	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.handedOver })
 }
 
-// advanceCommit responds to the producers of committed rounds, and hands those that are also flushed here to the
-// coordinator and the store.
+// advanceCommit hands committed rounds to the coordinator and responds to their producers. It passes those that are also
+// flushed here to the store.
 func (r *replication) advanceCommit() {
 	s, commit := r.shard, r.log.Commit()
 	if n := replica.Index(r.history.Len()); n > 0 && commit < r.historyStartIndex+n-1 {
@@ -344,47 +322,10 @@ func (r *replication) advanceCommit() {
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := r.respondedRoundCount(); i < s.inFlightRounds.Len(); i++ {
-		e := s.inFlightRounds.At(i)
-		if e.repl.point.Index > commit {
-			break
-		}
-		e.repl.committedAndResponded = true
-		if r.leading {
-			r.measureCommit(&e.repl)
-			if !e.repl.flushed {
-				s.hasAckedUnflushedRound.Store(true)
-			}
-		}
-		s.publishTimer.onCommitted(&e.timing)
-		s.markCommitted(e.repl.round)
-		s.respondCommitted(e)
-	}
-	bytes, urgent := 0, false
-	for s.inFlightRounds.Len() > 0 {
-		e := s.inFlightRounds.Front()
-		if !e.repl.committedAndResponded || !e.repl.flushed {
-			break
-		}
-		r.assertNextInHistory(e.repl.point.Index)
-		// A follower updates its sequences and deduplication state now. A leader has already done so, when it appended
-		// the records or in becomeLeader.
-		if !r.leading {
-			s.applyPeerRound(e.repl.round)
-		}
-		round := e.repl.round
-		bytes += round.Bytes()
-		round.Retain() // one reference goes to handOverRound, and the other to history
-		urgent = s.handOverRound(round) || urgent
-		r.addToHistory(e.repl.point.Index, historyRound{round, e.repl.cumulativeBytes, e.repl.sealedAt})
-		s.inFlightRounds.Pop()
-	}
-	if s.hasAckedUnflushedRound.Load() && r.respondedRoundCount() == 0 {
-		s.hasAckedUnflushedRound.Store(false)
-	}
-	if bytes > 0 {
+	handedOver, urgent := r.handOverCommitted(commit)
+	if storedBytes := r.storeFlushed(); handedOver || storedBytes > 0 {
 		s.flushClients()
-		s.scheduleWakeups(bytes, urgent)
+		s.scheduleWakeups(storedBytes, urgent)
 	}
 	// Once the first round of this leader's epoch is committed and flushed here, the coordinator has every round of
 	// earlier epochs.
@@ -398,13 +339,75 @@ func (r *replication) advanceCommit() {
 	}
 }
 
+// handOverCommitted passes the rounds up to the index commit to the coordinator, and then responds to their producers.
+// In that order, a client can read whatever it has an OK for. The results report whether there was such a round, and
+// whether the coordinator must be woken at once.
+func (r *replication) handOverCommitted(commit replica.Index) (handedOver, urgent bool) {
+	s := r.shard
+	// Until the opening round is flushed, the coordinator acts as a follower's, which expects to be behind the journal.
+	mayPrecedeFlush := r.leading && r.log.FlushedIndex() >= r.log.Opening()
+	for i := r.handedOverRoundCount(); i < s.inFlightRounds.Len(); i++ {
+		e := s.inFlightRounds.At(i)
+		if mutant.Is("visible-before-quorum") && mayPrecedeFlush && e.repl.point.Index == commit+1 {
+			r.exposeUncommitted(e.repl.round)
+		}
+		if e.repl.point.Index > commit || (!e.repl.flushed && !mayPrecedeFlush) {
+			break
+		}
+		s.publishTimer.onCommitted(&e.timing)
+		s.markCommitted(e.repl.round)
+		if mutant.Is("respond-before-hand-over") && !e.repl.flushed {
+			s.respondCommitted(e)
+			continue
+		}
+		if r.leading {
+			r.measureCommit(&e.repl)
+		} else {
+			// A leader has updated its sequences and deduplication state already, when it appended the records or in
+			// becomeLeader.
+			s.applyPeerRound(e.repl.round)
+		}
+		e.repl.handedOver, handedOver = true, true
+		urgent = s.handOverRound(e.repl.round) || urgent
+		s.respondCommitted(e)
+	}
+	return handedOver, urgent
+}
+
+// storeFlushed moves the rounds that are handed over and flushed here to the store and the history. It returns their
+// size.
+func (r *replication) storeFlushed() (bytes int) {
+	s := r.shard
+	for s.inFlightRounds.Len() > 0 {
+		e := &s.inFlightRounds.Front().repl
+		if !e.handedOver || (!e.flushed && !mutant.Is("store-before-flush")) {
+			break
+		}
+		r.assertNextInHistory(e.point.Index)
+		bytes += e.round.Bytes()
+		e.round.Retain() // one reference goes to the store, and the other to history
+		s.sendToStore(e.round)
+		r.addToHistory(e.point.Index, historyRound{e.round, e.cumulativeBytes, e.sealedAt})
+		s.inFlightRounds.Pop()
+	}
+	return bytes
+}
+
+// exposeUncommitted gives the coordinator a round too early, unless it has metadata. Only mutants call it.
+func (r *replication) exposeUncommitted(round *wal.Round) {
+	if !slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
+		round.Retain()
+		r.shard.scheduleWakeups(0, r.shard.coord.CommitRound(r.shard.id, round))
+	}
+}
+
 // sendAfterDiskPoll runs after the disk is polled. It sends a leader's pending rounds or a follower's acknowledgement,
 // and returns when the next timer is due.
 func (r *replication) sendAfterDiskPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {
 		r.sendToFollowers()
-		next = min(r.resendUnacked(now), r.heldAcks.deadline())
+		next = r.resendUnacked(now)
 	} else {
 		r.sendFlushedAck()
 		if r.awaitsDiskSpace || (r.catchupReceiver != nil && r.catchupReceiver.awaitsDiskSpace) {

@@ -108,6 +108,7 @@ type Shard struct {
 	failure                 atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
 	stats                   shardStats
 	deviceRef               runloop.DeviceRef
+	journalLag              journalLag
 	pulse                   loopwatch.Pulse // counts the loop's progress, to detect a stall
 
 	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
@@ -118,8 +119,11 @@ type Shard struct {
 	// repl is the shard's replication state. It is nil on a standalone broker.
 	repl *replication
 
-	disk               runloop.Device
-	journal            *wal.Journal
+	disk    runloop.Device
+	journal *wal.Journal
+	// writesBehind is set from the moment that the shard leads followers. No thread then waits for the journal's
+	// writes. It is never cleared, because an engine that has led is reopened before it follows.
+	writesBehind       bool
 	dedup              *producer.Dedup
 	topicIDRecycler    topicIDRecycler
 	partitionsByTopic  [][]*partition // by topic id, by partition
@@ -130,8 +134,8 @@ type Shard struct {
 	epoch              wal.Epoch
 	// closing is set when the shard must finish what is queued and stop. loopEnded is set once it has done so.
 	closing, loopEnded bool
-	// lastHandedOverRound is the newest round that the coordinator and the store were given.
-	lastHandedOverRound wal.RoundNumber
+	// lastStoredRound is the newest round that the store was given.
+	lastStoredRound wal.RoundNumber
 	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
 	lastTimedWriteAt time.Duration
 	// lastUnwrittenRecoveredRound is the newest round that recovery could not write to segments because the disk was
@@ -150,13 +154,12 @@ type Shard struct {
 	atomicWriteBacklog atomicWriteQueue           // atomic writes that wait to be appended
 	spareInboxSlice    []inboxMessage             // the slice of the last inbox drain, kept for reuse
 
-	gatheringRound         pendingRound                  // the round being filled
-	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
-	hasAckedUnflushedRound atomic.Bool                   // a round has had its OKs but is not flushed here
-	gatheringRoundHold     roundHold                     // decides whether gatheringRound waits for a publish
-	heldTxnAppends         heldTxnAppends                // Kafka transactional appends whose OKs are delayed
-	simulatedSleep         runloop.SimulatedSleep        // the sleep between turns when a simulation steps the loop
-	publishTimer           publishTimer
+	gatheringRound     pendingRound                  // the round being filled
+	inFlightRounds     container.Deque[pendingRound] // sealed rounds that the store does not have yet
+	gatheringRoundHold roundHold                     // decides whether gatheringRound waits for a publish
+	commitWaiters      commitWaiters
+	simulatedSleep     runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
+	publishTimer       publishTimer
 
 	freeResponseLists [][]pendingResponse // emptied slices for reuse
 	pendingOKBatch    okResponseBatch     // OKs not yet passed to their client
@@ -343,9 +346,9 @@ func (s *Shard) runTurn() (progress bool, next time.Duration) {
 			// includes the START rounds, which the journal writes by itself. After a journal error this step is
 			// skipped: the failed round may be on the disk without being in the snapshot, so the next start must replay
 			// it.
-			s.lastHandedOverRound = s.journal.NextRound() - 1
+			s.lastStoredRound = s.journal.NextRound() - 1
 		}
-		s.saveDedupSnapshot(s.lastHandedOverRound)
+		s.saveDedupSnapshot(s.lastStoredRound)
 		s.loopEnded = true
 	}
 	return progress, next
@@ -377,9 +380,6 @@ func (s *Shard) hasNoPendingWork() bool {
 
 // drainInbox moves the inbox into the backlogs.
 func (s *Shard) drainInbox() {
-	if s.repl != nil {
-		s.repl.applyHeldFollowerAcks()
-	}
 	s.pulse.Beat()
 	if records, _ := s.journal.Gathered(); records == 0 {
 		s.publishBacklog.BeginRound()

@@ -4,8 +4,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -18,9 +16,9 @@ const (
 	fastWriteCountToRecover = 100
 )
 
-// slowDiskDetector tracks whether the journals' writes are slow. While they are, no turn runs inline, and a leader
-// seals the next round without waiting for its own write. All shards share one detector, because they usually share the
-// disk. With separate detectors, each shard would have to block once to find out.
+// slowDiskDetector tracks whether the journals' writes are slow. While they are, no other thread blocks in a shard's
+// write. All shards share one detector, because they usually share the disk. With separate detectors, each shard would
+// have to block once to find out.
 type slowDiskDetector struct {
 	isSlow atomic.Bool
 
@@ -52,43 +50,4 @@ func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 		(!d.hadRepeatedSlowWrites && d.fastWriteCount >= fastWriteCountToRecover) {
 		d.isSlow.Store(false)
 	}
-}
-
-// heldFollowerAcks delays followers' acknowledgements until the leader's own write ends, but for at most
-// slowFlushThreshold from the start of that write. Readers see a message only after the leader has flushed it. Without
-// the delay, one stall of a healthy disk would give producers many OKs for messages that are not readable yet. Blocking
-// the shard during its write would prevent that too, but with no bound on the wait.
-type heldFollowerAcks struct {
-	frames       []*peerFrame
-	writeBeganAt time.Duration // when the awaited write began
-}
-
-// maybeHold keeps pf if it has to wait, and reports whether it did. The parameter writing is the time at which the
-// oldest unfinished write began, or 0.
-func (a *heldFollowerAcks) maybeHold(pf *peerFrame, writing time.Duration) bool {
-	if len(a.frames) == 0 {
-		if writing == 0 || pf.arrivedAt >= writing+slowFlushThreshold {
-			return false
-		}
-		a.writeBeganAt = writing
-	}
-	a.frames = append(a.frames, pf)
-	return true
-}
-
-// deadline returns when the frames are released at the latest, or wal.Never.
-func (a *heldFollowerAcks) deadline() time.Duration {
-	if len(a.frames) == 0 {
-		return wal.Never
-	}
-	return a.writeBeganAt + slowFlushThreshold
-}
-
-// takeReadyFrames removes and returns the frames if they need not wait any longer. The slice is valid until the next
-// maybeHold.
-func (a *heldFollowerAcks) takeReadyFrames(now func() time.Duration, writing time.Duration) (frames []*peerFrame) {
-	if len(a.frames) > 0 && (writing != a.writeBeganAt || now() >= a.deadline()) {
-		frames, a.frames = a.frames, a.frames[:0]
-	}
-	return frames
 }

@@ -36,7 +36,5 @@ func (p *recordSplicer) add(id wal.StreamID, f *wal.Fragment) []byte {
 
 // ReadFragment is wal.Store.ReadFragment; done runs on the store's goroutine. It returns false after a shutdown.
 func (s *Shard) ReadFragment(id wal.StreamID, seq wal.Sequence, done func(*wal.Fragment)) bool {
-	return s.storeLoop.inbox.Push(storeMessage{
-		kind: storeRunFunc, callback: func() { s.storeLoop.segmentStore.ReadFragment(id, seq, done) },
-	})
+	return s.storeLoop.postQuery(func() { s.storeLoop.segmentStore.ReadFragment(id, seq, done) })
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/ring"
@@ -23,7 +24,9 @@ const (
 	storeAddRound storeMessageKind = iota
 	storeRead
 	storeSaveSnapshot
-	storeRunFunc // call the message's callback
+	storeRunFunc         // call the message's callback
+	storeRunQuery        // the same, for a callback that changes no file
+	storeJournalAdvanced // a journal for which the fileChangeQueue waits has stored a round
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
@@ -46,7 +49,7 @@ type storeMessage struct {
 	data         []byte
 	expiry       *wal.Expiry
 	// stream is the partition that a catch-up skips ahead or replaces. callback runs on the store's goroutine when the
-	// request has finished; for storeRunFunc, it is the function to run.
+	// request has finished; for storeRunFunc and storeRunQuery, it is the function to run.
 	stream   wal.StreamID
 	callback func()
 }
@@ -82,6 +85,7 @@ type storeLoop struct {
 	disk            runloop.Device
 	segmentStore    *wal.Store
 	spareInboxSlice []storeMessage
+	fileChanges     fileChangeQueue
 	failed          bool
 	// lastReviewedRegistry is the topic registry for which the store last reviewed which topics need key indexes.
 	lastReviewedRegistry *port.Registry
@@ -110,7 +114,13 @@ func newStoreLoop(s *Shard) *storeLoop {
 	return l
 }
 
+// post queues f to run on the store's goroutine. It may have to wait for the journals; see fileChangeQueue.
 func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFunc, callback: f}) }
+
+// postQuery is like post for a function that changes no file, and so does not wait. It returns false after a shutdown.
+func (l *storeLoop) postQuery(f func()) bool {
+	return l.inbox.Push(storeMessage{kind: storeRunQuery, callback: f})
+}
 
 // addRound queues a committed round and takes over the caller's reference to it. It does not wake the store; see
 // Shard.scheduleWakeups.
@@ -288,49 +298,71 @@ func (l *storeLoop) drainInbox() {
 	items := l.inbox.Drain(l.spareInboxSlice)
 	for i := range items {
 		l.pulse.Beat()
-		m := &items[i]
-		switch m.kind {
-		case storeAddRound:
-			if l.failed { // no round may be stored after one that the store has refused
-				m.round.Release()
-				continue
-			}
-			if err := l.segmentStore.Add(m.round); err != nil {
-				l.fail(err)
-			}
-		case storeRead:
-			l.segmentStore.Read(m.read)
-		case storeSaveSnapshot:
-			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshotPositions[m.snapshotKind] {
-				continue // older than the snapshot that a catch-up has installed
-			}
-			l.segmentStore.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
-		case storeRunFunc:
-			m.callback()
-		case storeSkipToSequence:
-			l.segmentStore.Skip(m.stream, wal.Sequence(m.position), m.callback)
-		case storeReplacePartition:
-			l.segmentStore.Replace(m.stream, wal.Sequence(m.position), m.callback)
-		case storeInstallSnapshot:
-			l.installedSnapshotPositions[m.snapshotKind] = max(l.installedSnapshotPositions[m.snapshotKind], m.position)
-			l.segmentStore.Install(m.snapshotKind, m.position, m.epoch, m.data, m.callback)
-		case storeAbandonMetadata:
-			l.segmentStore.GiveUpMetadata()
-		case storeExpire:
-			l.segmentStore.Expire(m.expiry)
-		case storeSweep:
-			l.segmentStore.RequestSweep()
-		case storeUrgentSweep:
-			l.segmentStore.Hurry()
-		case storeFreeMemory:
-			l.freeMemoryRequested.Store(false)
-			l.segmentStore.FreeMemory()
-		case storeClose:
-			l.closing = true
-			l.segmentStore.StartClose()
+		l.handleMessage(&items[i])
+		for l.fileChanges.pollFront() {
+			l.changeFiles(l.fileChanges.pop())
 		}
 	}
 	l.spareInboxSlice = items
+}
+
+// handleMessage handles the messages that are safe while the coordinator is ahead of a journal, because they only read
+// files or act on rounds that the store has. Every other kind goes through fileChanges.
+func (l *storeLoop) handleMessage(m *storeMessage) {
+	switch m.kind {
+	case storeAddRound:
+		l.fileChanges.lastAddedRound = m.round.Number
+		if l.failed { // no round may be stored after one that the store has refused
+			m.round.Release()
+		} else if err := l.segmentStore.Add(m.round); err != nil {
+			l.fail(err)
+		}
+	case storeRead:
+		l.segmentStore.Read(m.read)
+	case storeRunQuery:
+		m.callback()
+	case storeJournalAdvanced:
+	case storeExpire:
+		l.segmentStore.Expire(m.expiry)
+	case storeSweep:
+		l.segmentStore.RequestSweep()
+	case storeUrgentSweep:
+		l.segmentStore.Hurry()
+	case storeFreeMemory:
+		l.freeMemoryRequested.Store(false)
+		l.segmentStore.FreeMemory()
+	case storeClose:
+		// The shards have ended, so a change that still waits depends on a failed write, and is never carried out.
+		l.closing = true
+		l.segmentStore.StartClose()
+	default:
+		l.fileChanges.push(m)
+	}
+}
+
+// changeFiles carries out a request that has passed fileChanges.
+func (l *storeLoop) changeFiles(m storeMessage) {
+	l.pulse.Beat()
+	switch m.kind {
+	case storeSaveSnapshot:
+		if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshotPositions[m.snapshotKind] {
+			return // older than the snapshot that a catch-up has installed
+		}
+		l.segmentStore.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
+	case storeRunFunc:
+		m.callback()
+	case storeSkipToSequence:
+		l.segmentStore.Skip(m.stream, wal.Sequence(m.position), m.callback)
+	case storeReplacePartition:
+		l.segmentStore.Replace(m.stream, wal.Sequence(m.position), m.callback)
+	case storeInstallSnapshot:
+		l.installedSnapshotPositions[m.snapshotKind] = max(l.installedSnapshotPositions[m.snapshotKind], m.position)
+		l.segmentStore.Install(m.snapshotKind, m.position, m.epoch, m.data, m.callback)
+	case storeAbandonMetadata:
+		l.segmentStore.GiveUpMetadata()
+	default:
+		invariant.Fail("store.request_handled", "shard", l.shard.id, "kind", m.kind)
+	}
 }
 
 // failOnStoreError stops writes if the store has failed. The journal's data is safe, but it can no longer be trimmed.

@@ -48,7 +48,7 @@ func (s *Shard) TopicDiskBytes(ctx context.Context, topics []uint16) []int64 {
 func (u *topicSizeMeter) refreshSizes(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
 	var files []wal.Unmeasured
 	sizes, done := make([]int64, len(topics)), make(chan struct{})
-	l.post(func() {
+	l.postQuery(func() {
 		for i, topic := range topics {
 			sizes[i] = l.segmentStore.TopicBytes(topic, &files)
 		}

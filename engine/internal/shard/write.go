@@ -54,10 +54,21 @@ func (s *Shard) fillRound() {
 	s.appendAtomicWrites()
 }
 
-// mustPauseBulkWrites reports whether writeback lags, or publishes are throttled for a follower's catch-up.
+// unflushedReserveDivisor reserves the last quarter of Config.MaxUnflushedBytes for quiet topics and ACKs.
+const unflushedReserveDivisor = 4
+
+// mustPauseBulkWrites reports whether writeback or a leader's journal lags, or publishes are throttled for a follower's
+// catch-up.
 func (s *Shard) mustPauseBulkWrites() bool {
-	return s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes ||
-		(s.repl != nil && s.repl.mustThrottlePublishes())
+	unwritten := s.storeLoop.pendingWritebackBytes.Load()
+	if s.writesBehind {
+		unflushed, limit := s.journal.UnflushedBytes(), s.cfg.MaxUnflushedBytes
+		if unflushed > limit-limit/unflushedReserveDivisor {
+			return true
+		}
+		unwritten += unflushed // they stay in memory until their writeback too
+	}
+	return unwritten > s.cfg.MaxWritebackLagBytes || (s.repl != nil && s.repl.mustThrottlePublishes())
 }
 
 // appendAtomicWrites appends or refuses writes until one has to wait.

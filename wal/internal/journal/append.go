@@ -279,7 +279,7 @@ func (j *Journal) sealAndQueue(r *Round, start bool) {
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
 		r.runWritesUnsubmitted = true
-		if !j.DeviceFull() {
+		if !j.DeviceFull() && (j.unsubmittedRounds == 0 || j.holdingWrites) {
 			j.submitRunFileWrites(r) // the device works while the checksums are computed
 		}
 	}
@@ -343,17 +343,16 @@ func (r *Round) onWriteDone(op *ring.Op) {
 	if mutant.Is("failed-flush-ignored") {
 		r.op.Err = nil
 	}
-	for _, o := range j.unflushed {
-		if o == r || o.firstRoundOfWrite == r {
+	for i := range j.submittedRounds() {
+		if o := *j.unflushed.At(i); o == r || o.firstRoundOfWrite == r {
 			o.writeDone, o.op.Err, o.firstRoundOfWrite = true, r.op.Err, nil
 		}
 	}
 	if r.op.Err != nil {
 		j.fail("write round to", r.file.path, r.op.Err)
 	}
-	for len(j.unflushed) > 0 && j.unflushed[0].writeDone {
-		first := j.unflushed[0]
-		j.unflushed = append(j.unflushed[:0], j.unflushed[1:]...)
+	for j.unflushed.Len() > 0 && (*j.unflushed.Front()).writeDone {
+		first := j.unflushed.Take()
 		j.unflushedBytes -= first.paddedBytes
 		j.reportFlushed(first)
 	}

@@ -11,12 +11,16 @@ import (
 // about the same for one round as for a hundred. A write has up to MaxRoundBytes. The rounds are still reported in
 // order, and recovery sees nothing special.
 
-// maxBacklogBytes bounds the unflushed rounds while SetSlow is in effect, and may be exceeded by one round. It holds
-// 4,096 rounds of the smallest size.
-const maxBacklogBytes = 16 << 20
+const (
+	// slowBacklogBytes is the backlog that SetSlow allows.
+	slowBacklogBytes = 16 << 20
+	// maxSubmitBytes is how much of a backlog goes to the device at once, and may be exceeded by one write. The age of
+	// a write then shows whether the device has stalled, however long the backlog is.
+	maxSubmitBytes = 4 << 20
+)
 
 // Couple holds back the rounds that are sealed until Uncouple, so that they can share a write. A write that the next
-// round cannot join is submitted at once. Unless SetSlow is in effect, at most MaxRoundsInFlight rounds can wait.
+// round cannot join is submitted at once. Without SetBacklog, at most MaxRoundsInFlight rounds can wait.
 func (j *Journal) Couple() { j.holdingWrites = true }
 
 // Uncouple ends the effect of Couple and submits the waiting rounds.
@@ -25,9 +29,23 @@ func (j *Journal) Uncouple() {
 	j.submitQueuedWrites()
 }
 
-// SetSlow keeps a slow device from holding up the journal's goroutine. While it is set, no write is done inline, and up
-// to 16 MiB of rounds can be sealed. They are submitted together when the device becomes free.
-func (j *Journal) SetSlow(slow bool) { j.slowDevice = slow }
+// SetBacklog keeps a stalled device from holding up the journal's goroutine. No write blocks it any more, and rounds
+// can be sealed until the given number of bytes is unflushed. The last round may exceed that limit. 0 ends the effect.
+func (j *Journal) SetBacklog(bytes int64) { j.maxBacklogBytes = bytes }
+
+// SetSlow is SetBacklog with 16 MiB if slow is set, and otherwise with 0.
+func (j *Journal) SetSlow(slow bool) {
+	j.maxBacklogBytes = 0
+	if slow {
+		j.maxBacklogBytes = slowBacklogBytes
+	}
+}
+
+// submittedRounds returns how many of the unflushed rounds are at the device.
+func (j *Journal) submittedRounds() int { return j.unflushed.Len() - j.unsubmittedRounds }
+
+// writesMayBlock reports whether the journal's goroutine may wait for the device when it submits a round.
+func (j *Journal) writesMayBlock() bool { return j.maxBacklogBytes == 0 }
 
 // SetClock sets the clock of Round.Submitted and WritingSince.
 func (j *Journal) SetClock(now func() time.Duration) { j.now = now }
@@ -40,21 +58,21 @@ func (r *Round) Submitted() (at time.Duration, bytes int) {
 
 // WritingSince returns when the oldest round that is being written was submitted, or 0 if there is none.
 func (j *Journal) WritingSince() time.Duration {
-	if len(j.unflushed) == j.unsubmittedRounds {
+	if j.submittedRounds() == 0 {
 		return 0
 	}
-	return j.unflushed[0].submittedAt
+	return (*j.unflushed.Front()).submittedAt
 }
 
 // DeviceFull reports whether the device has as many rounds as MaxInFlight allows.
 func (j *Journal) DeviceFull() bool {
-	return len(j.unflushed)-j.unsubmittedRounds >= j.opts.MaxInFlight
+	return j.submittedRounds() >= j.opts.MaxInFlight
 }
 
 // Busy reports whether too many rounds are unflushed for another to be sealed.
 func (j *Journal) Busy() bool {
-	if j.slowDevice {
-		return j.DeviceFull() && j.unflushedBytes >= maxBacklogBytes
+	if j.maxBacklogBytes > 0 {
+		return j.UnflushedBytes() >= j.maxBacklogBytes
 	}
 	return j.DeviceFull() || j.unsubmittedRounds >= MaxRoundsInFlight
 }
@@ -70,7 +88,7 @@ func (j *Journal) queueWrite(r *Round) {
 		}
 		j.queuedWriteFirstRound = r
 	}
-	j.unflushed = append(j.unflushed, r)
+	j.unflushed.Push(r)
 	j.unflushedBytes += r.paddedBytes
 	j.unsubmittedRounds++
 }
@@ -90,28 +108,37 @@ func (j *Journal) submitIfDeviceFree() {
 	}
 }
 
-// submitQueuedWrites submits the queued writes.
+// submitQueuedWrites submits the oldest queued writes, up to maxSubmitBytes.
 func (j *Journal) submitQueuedWrites() {
 	if j.unsubmittedRounds == 0 {
 		return
 	}
-	rounds := j.unflushed[len(j.unflushed)-j.unsubmittedRounds:]
-	j.queuedWriteFirstRound, j.unsubmittedRounds = nil, 0
-	now, bytes := time.Duration(0), 0
+	first, bytes := j.submittedRounds(), 0
+	for j.unsubmittedRounds > 0 {
+		r := *j.unflushed.At(j.submittedRounds())
+		if bytes >= maxSubmitBytes && r.firstRoundOfWrite == nil {
+			break
+		}
+		bytes += r.paddedBytes
+		j.unsubmittedRounds--
+	}
+	if j.unsubmittedRounds == 0 {
+		j.queuedWriteFirstRound = nil
+	}
+	now := time.Duration(0)
 	if j.now != nil {
 		now = j.now()
 	}
-	for _, r := range rounds {
-		bytes += r.paddedBytes
-	}
-	for _, r := range rounds {
+	for i := first; i < j.submittedRounds(); i++ {
+		r := *j.unflushed.At(i)
 		r.submittedAt, r.submittedGroupBytes = now, bytes
 		if r.firstRoundOfWrite != nil {
 			continue
 		}
 		j.submitRunFileWrites(r)
+		r.op.MayBlock = j.writesMayBlock()
 		// A small write with no earlier round in flight runs inline, because the owner would only wait for it.
-		r.op.Inline = !j.slowDevice && len(r.op.Buf) <= j.opts.InlineRoundBytes && j.unflushed[0] == r && !r.isSplit()
+		r.op.Inline = r.op.MayBlock && len(r.op.Buf) <= j.opts.InlineRoundBytes && i == 0 && !r.isSplit()
 		j.disk.Submit(&r.op)
 	}
 }
@@ -126,6 +153,7 @@ func (j *Journal) submitRunFileWrites(r *Round) {
 		if mutant.Is("run-not-flushed") {
 			r.split.ops[i].Kind = ring.Write
 		}
+		r.split.ops[i].MayBlock = j.writesMayBlock()
 		j.disk.Submit(&r.split.ops[i])
 	}
 	if d, ok := j.disk.(interface{ Flush() }); ok {

@@ -36,18 +36,21 @@ func TestSlowJournal_TheBacklogIsBoundedAndSharesWrites(t *testing.T) {
 	w := newWriter(t, d, j)
 	writes := 0
 	d.OnStep(func(op *ring.Op) {
-		if writes++; op.Inline {
+		if writes++; op.Inline || op.MayBlock {
 			t.Error("a write blocks its thread")
+		}
+		if bytes := j.submittedRounds() * ring.BlockSize; bytes > maxSubmitBytes+opts.MaxRoundBytes {
+			t.Errorf("%d bytes are at the device", bytes)
 		}
 	})
 	for j.SetSlow(true); !j.Busy(); {
 		sealOne(t, w, 10)
 	}
-	if j.InFlight() != maxBacklogBytes/ring.BlockSize || d.InFlight() != 1 {
+	if j.InFlight() != slowBacklogBytes/ring.BlockSize || d.InFlight() != 1 {
 		t.Errorf("%d rounds are unflushed, and %d writes are at the device", j.InFlight(), d.InFlight())
 	}
 	drain(t, d, j)
-	if most := maxBacklogBytes/opts.MaxRoundBytes + 3; writes > most || !slices.Equal(w.flushed, w.sealed) {
+	if most := slowBacklogBytes/opts.MaxRoundBytes + 3; writes > most || !slices.Equal(w.flushed, w.sealed) {
 		t.Errorf("%d of %d rounds were flushed in %d writes", len(w.flushed), len(w.sealed), writes)
 	}
 	w.close()

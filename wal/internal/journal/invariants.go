@@ -5,9 +5,9 @@ import "github.com/mortarmq/mortarmq/internal/invariant"
 // assertWritable checks the journal before the next round is sealed and a write of padded bytes is queued for it.
 func (j *Journal) assertWritable(padded int64) {
 	// Recovery stops at a gap in the numbers, and would drop everything after it.
-	if uint64(j.nextRound) != uint64(j.flushedRound)+uint64(len(j.unflushed))+1 {
+	if uint64(j.nextRound) != uint64(j.flushedRound)+uint64(j.unflushed.Len())+1 {
 		invariant.Fail("journal.rounds_contiguous", "journal", j.opts.ID, "round", j.nextRound, "flushed", j.flushedRound,
-			"unflushed", len(j.unflushed))
+			"unflushed", j.unflushed.Len())
 	}
 	// The round's header stores both numbers, and recovery trusts them.
 	if j.committedRound > j.flushedRound {
@@ -38,8 +38,8 @@ func (j *Journal) assertDurable(r *Round) {
 		invariant.Fail("journal.flushed_in_order", "journal", j.opts.ID, "round", r.Number, "flushed", j.flushedRound)
 	}
 	// The queued rounds are the newest, so r was one of them if they outnumber those that are left.
-	if j.unsubmittedRounds > len(j.unflushed) {
+	if j.unsubmittedRounds > j.unflushed.Len() {
 		invariant.Fail("journal.flushed_was_written", "journal", j.opts.ID, "round", r.Number, "queued", j.unsubmittedRounds,
-			"unflushed", len(j.unflushed))
+			"unflushed", j.unflushed.Len())
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
@@ -171,13 +172,14 @@ type Journal struct {
 	// unflushed holds the sealed rounds that are not durable yet, oldest first. The last unsubmittedRounds of them have
 	// not been submitted. queuedWriteFirstRound is the first round of the last queued write, which later rounds may
 	// join.
-	unflushed             []*Round
+	unflushed             container.Deque[*Round]
 	unflushedBytes        int
 	unsubmittedRounds     int
 	queuedWriteFirstRound *Round
-	// See Couple, SetSlow and SetClock.
-	holdingWrites, slowDevice bool
-	now                       func() time.Duration
+	// See Couple, SetBacklog and SetClock.
+	holdingWrites   bool
+	maxBacklogBytes int64
+	now             func() time.Duration
 	// roundFailed is set once a round could not be made durable. No later round is reported durable.
 	roundFailed bool
 	err         error
@@ -240,7 +242,10 @@ func (j *Journal) SetCommitted(n format.RoundNumber) {
 func (j *Journal) NextRound() format.RoundNumber { return j.nextRound }
 
 // InFlight returns how many rounds are at the device or wait for it.
-func (j *Journal) InFlight() int { return len(j.unflushed) }
+func (j *Journal) InFlight() int { return j.unflushed.Len() }
+
+// UnflushedBytes returns the total size of the rounds that InFlight counts.
+func (j *Journal) UnflushedBytes() int64 { return int64(j.unflushedBytes) }
 
 // Gathered returns Round.Records and the number of bytes, including headers, of the gathering round.
 func (j *Journal) Gathered() (records, bytes int) {
@@ -276,7 +281,7 @@ func (j *Journal) CanSeal() bool {
 
 // Idle reports whether the journal has no disk operation outstanding.
 func (j *Journal) Idle() bool {
-	return len(j.unflushed) == 0 && !j.mark.writeInFlight && !j.grower.busy() && !j.splitter.files.opInFlight
+	return j.unflushed.Len() == 0 && !j.mark.writeInFlight && !j.grower.busy() && !j.splitter.files.opInFlight
 }
 
 // RunFileBytes returns the bytes that are allocated to run files, which Usage does not count.

@@ -35,7 +35,7 @@ func markPath(dir string) string { return filepath.Join(dir, MarkName) }
 // stepMark writes the mark once the journal has been idle long enough. It returns when to call it again.
 func (j *Journal) stepMark(now time.Duration) time.Duration {
 	m := &j.mark
-	if m.lastSeenFlushedRound != j.flushedRound || len(j.unflushed) > 0 || j.gatheringRound != nil {
+	if m.lastSeenFlushedRound != j.flushedRound || j.unflushed.Len() > 0 || j.gatheringRound != nil {
 		m.lastSeenFlushedRound, m.idleSince = j.flushedRound, now
 	}
 	if m.writeInFlight || j.flushedRound == m.written.Round {

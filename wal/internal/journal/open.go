@@ -215,7 +215,7 @@ func (rc *recoverer) writeStartRound() error {
 		return format.ErrNoMemory
 	}
 	j.sealAndQueue(r, true)
-	if err := rc.io.WaitFor(func() bool { return len(j.unflushed) == 0 }); err != nil {
+	if err := rc.io.WaitFor(func() bool { return j.unflushed.Len() == 0 }); err != nil {
 		return err
 	}
 	return j.err

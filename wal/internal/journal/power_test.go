@@ -165,7 +165,7 @@ func (p *powerTest) script(inFlight int) {
 	w := p.w
 	for i := range 14 {
 		size := []int{10, 3000, 10, 9000}[i%4]
-		for len(w.j.unflushed) >= inFlight {
+		for w.j.unflushed.Len() >= inFlight {
 			p.wait()
 		}
 		s := testStreams[i%len(testStreams)]

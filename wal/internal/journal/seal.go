@@ -6,7 +6,7 @@ func (j *Journal) SealRound() *Round {
 	if j.Seal() == 0 {
 		return nil
 	}
-	return j.unflushed[len(j.unflushed)-1]
+	return *j.unflushed.Back()
 }
 
 // Discard drops the unsealed round, for example a replicated payload that the caller has rejected.

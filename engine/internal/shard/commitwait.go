@@ -1,0 +1,68 @@
+package shard
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// commitWaiters holds callbacks until their rounds have been handed to the coordinator. The rounds ascend.
+type commitWaiters struct{ queue container.Deque[commitWaiter] }
+
+type commitWaiter struct {
+	round wal.RoundNumber
+	done  func(error)
+}
+
+func (w *commitWaiters) releaseUpTo(round wal.RoundNumber) {
+	for w.queue.Len() > 0 && w.queue.Front().round <= round {
+		w.queue.Pop().done(nil)
+	}
+}
+
+func (w *commitWaiters) refuseAll(why *port.Refusal) {
+	for w.queue.Len() > 0 {
+		w.queue.Pop().done(why)
+	}
+}
+
+// AwaitCommits implements port.CommitLog.
+func (j *journalPort) AwaitCommits(done func(error)) { j.shards.awaitCommits(done) }
+
+// awaitCommits waits for one shard after another.
+func (set Set) awaitCommits(done func(error)) {
+	next := func(err error) {
+		if err != nil || len(set) == 1 {
+			done(err)
+		} else {
+			set[1:].awaitCommits(done)
+		}
+	}
+	set[0].post(func() { set[0].awaitCommits(next) })
+}
+
+// awaitCommits calls done once the coordinator has every record that was appended so far.
+func (s *Shard) awaitCommits(done func(error)) {
+	refusal := s.failure.Load()
+	if s.repl != nil {
+		refusal = cmp.Or(refusal, s.repl.clusterPublishRefusal())
+	}
+	switch gathered, _ := s.journal.Gathered(); {
+	case refusal != nil:
+		done(refusal)
+	case gathered == 0 && (s.inFlightRounds.Len() == 0 || s.inFlightRounds.Back().repl.handedOver):
+		done(nil)
+	default:
+		s.commitWaiters.queue.Push(commitWaiter{s.newestRoundNumber(), done})
+	}
+}
+
+// newestRoundNumber returns the number of the newest round, counting the one that is gathering.
+func (s *Shard) newestRoundNumber() wal.RoundNumber {
+	if records, _ := s.journal.Gathered(); records > 0 {
+		return s.journal.NextRound()
+	}
+	return s.journal.NextRound() - 1
+}
