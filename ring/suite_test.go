@@ -518,6 +518,27 @@ func TestRing_WaitWithZeroTimeoutSubmits(t *testing.T) {
 	})
 }
 
+func TestRing_SleepEndsAtACompletionWithoutRunningIt(t *testing.T) {
+	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
+		fd, _ := openFile(t, r, Create)
+		buf := slab(t, testPool(t), BlockSize).Bytes()[:BlockSize]
+		for _, inline := range []bool{false, true} {
+			done := false
+			r.Submit(&Op{Kind: WriteSync, FD: fd, Buf: buf, Inline: inline, Done: func(*Op) { done = true }})
+			for !done {
+				if err := r.Sleep(-1); err != nil || done {
+					t.Fatalf("Sleep = %v; it ran Done: %t", err, done)
+				}
+				r.Poll()
+			}
+		}
+		r.Wake()
+		if err := r.Sleep(-1); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 func TestRing_WakeBeforeWaitIsNotLost(t *testing.T) {
 	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
 		for range 100 {

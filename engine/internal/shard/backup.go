@@ -17,7 +17,7 @@ func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 				return
 			}
 			if last == 0 {
-				last = s.newestRoundNumber()
+				last = newestRoundNumber(s.journal)
 			}
 			pending := s.journal.NextRound() <= last ||
 				(s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)

@@ -204,18 +204,11 @@ func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 		}
 		s.journalLag.markVisible(r.Number)
 	}
-	s.countCommitted(r)
+	s.stats.countCommitted(r)
 	r.Retain()
 	urgent = s.coord.CommitRound(s.id, r)
 	s.commitWaiters.releaseUpTo(r.Number)
 	return urgent
-}
-
-func (s *Shard) countCommitted(r *wal.Round) {
-	s.stats.CommittedRoundCount.Add(1)
-	s.stats.CommittedRecordCount.Add(uint64(r.Records()))
-	s.stats.RoundBytes.Add(uint64(r.Bytes()))
-	s.stats.EvictedWindowCount.Store(s.dedup.EvictedWindowCount)
 }
 
 // sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
@@ -223,6 +216,7 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	if r.Number > s.journal.Flushed() && !mutant.Is("store-before-flush") {
 		invariant.Fail("shard.store_after_flush", "shard", s.id, "round", r.Number, "flushed", s.journal.Flushed())
 	}
+	s.stats.EvictedWindowCount.Store(s.dedup.EvictedWindowCount)
 	s.journal.SetCommitted(r.Number)
 	s.lastStoredRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())

@@ -40,11 +40,12 @@ func (set Set) awaitCommits(done func(error)) {
 			set[1:].awaitCommits(done)
 		}
 	}
-	set[0].post(func() { set[0].awaitCommits(next) })
+	s := set[0]
+	s.post(func() { s.commitWaiters.awaitAppended(s, next) })
 }
 
-// awaitCommits calls done once the coordinator has every record that was appended so far.
-func (s *Shard) awaitCommits(done func(error)) {
+// awaitAppended calls done once the coordinator has every record that s has appended so far.
+func (w *commitWaiters) awaitAppended(s *Shard, done func(error)) {
 	refusal := s.failure.Load()
 	if s.repl != nil {
 		refusal = cmp.Or(refusal, s.repl.clusterPublishRefusal())
@@ -55,14 +56,14 @@ func (s *Shard) awaitCommits(done func(error)) {
 	case gathered == 0 && (s.inFlightRounds.Len() == 0 || s.inFlightRounds.Back().repl.handedOver):
 		done(nil)
 	default:
-		s.commitWaiters.queue.Push(commitWaiter{s.newestRoundNumber(), done})
+		w.queue.Push(commitWaiter{newestRoundNumber(s.journal), done})
 	}
 }
 
 // newestRoundNumber returns the number of the newest round, counting the one that is gathering.
-func (s *Shard) newestRoundNumber() wal.RoundNumber {
-	if records, _ := s.journal.Gathered(); records > 0 {
-		return s.journal.NextRound()
+func newestRoundNumber(j *wal.Journal) wal.RoundNumber {
+	if records, _ := j.Gathered(); records > 0 {
+		return j.NextRound()
 	}
-	return s.journal.NextRound() - 1
+	return j.NextRound() - 1
 }

@@ -613,7 +613,7 @@ func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
 	f.payloadBytesPerRound.Pop()
 	f.lastStoredRound = round.Number
 	round.Retain()
-	s.countCommitted(round)
+	s.stats.countCommitted(round)
 	s.sendToStore(round)
 	s.storeLoop.inbox.Nudge()
 	if f.finalRoundSealed && f.payloadBytesPerRound.Len() == 0 {

@@ -95,7 +95,7 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 // startAnnouncement makes the leader begin to adopt a new table of topic incarnations and to replicate it. The shard
 // has already dropped the deleted topics, so rounds after the current one hold none of their records.
 func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
-	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.shard.newestRoundNumber()
+	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, newestRoundNumber(r.shard.journal)
 }
 
 // advanceAnnouncement continues the work that startAnnouncement began, through as many phases as it can without
@@ -116,7 +116,7 @@ func (r *topicIDRecycler) advanceAnnouncement() {
 			s.handleAppendError(err)
 			return
 		}
-		r.phase, r.awaitedRound = announceCommitting, r.shard.newestRoundNumber()
+		r.phase, r.awaitedRound = announceCommitting, newestRoundNumber(r.shard.journal)
 	}
 	if r.phase == announceCommitting && r.awaitedRoundCommitted() {
 		r.phase = announceIdle

@@ -5,12 +5,19 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // shardStats are counters that other goroutines read.
 type shardStats struct {
 	CommittedRoundCount, CommittedRecordCount, RoundBytes, HeldRoundCount,
 	DuplicatePublishCount, RefusedPublishCount, EvictedWindowCount atomic.Uint64
+}
+
+func (st *shardStats) countCommitted(r *wal.Round) {
+	st.CommittedRoundCount.Add(1)
+	st.CommittedRecordCount.Add(uint64(r.Records()))
+	st.RoundBytes.Add(uint64(r.Bytes()))
 }
 
 // Stats returns the shard's statistics. It leaves MemoryBytes and Searches for the caller to fill in.

@@ -42,3 +42,17 @@ func (h TestHooks) HeldTrimCount() int {
 	l.post(func() { n <- len(l.trimHoldState.trimsByStream) })
 	return <-n
 }
+
+// WaitingFileChanges returns how many of the store's requests wait for a journal.
+func (h TestHooks) WaitingFileChanges() int {
+	n, l := make(chan int), h.shard.storeLoop
+	l.postQuery(func() { n <- l.fileChanges.changes.Len() })
+	return <-n
+}
+
+// CommitWaiterCount returns how many calls of AwaitCommits wait for the shard.
+func (h TestHooks) CommitWaiterCount() int {
+	n := make(chan int)
+	h.shard.post(func() { n <- h.shard.commitWaiters.queue.Len() })
+	return <-n
+}
