@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -31,6 +32,16 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 		next = min(next, e.coordSleepState.NextTurnAt)
 	}
 	return progress || e.shards.AnyInboxHasWork(), next // a later turn may have posted to a shard or store
+}
+
+// RequestSnapshot makes a shard save a snapshot soon. It is for simulations, whose load is too light to make snapshots
+// frequent. Only shard 0 has the metadata.
+func (e *Engine) RequestSnapshot(shardID int, kind wal.SnapshotKind) {
+	if kind == wal.SnapshotDedup {
+		shard.Hooks(e.shards[shardID]).RequestSweep()
+		return
+	}
+	e.coord.Renew(shardID, kind)
 }
 
 // closeStepped closes a simulated engine (Options.Stepped), for both Close and abortOpen.

@@ -55,6 +55,10 @@ type session struct {
 	onEnd func()
 	// onOK, if set, is called at the moment when the node responds with an OK.
 	onOK func()
+	// onPublished is like onOK, but only for publishes.
+	onPublished func(protocol.PubResult)
+	// audited: every frame from the node is compared with the disks, not only a sample; see durability.go.
+	audited bool
 }
 
 // sending is when a node has sent something, and in which epoch it was.
@@ -180,7 +184,10 @@ func (s *session) Complete(req uint64, frame []byte) {
 		s.w.fail("node %d responded with a malformed frame: %v", s.host.id, err)
 		return
 	}
-	disks, at := s.w.sends(), s.w.now
+	disks, at := s.w.sends(s.audited), s.w.now
+	if op == protocol.OpOK && s.onPublished != nil {
+		s.reportPublished(payload)
+	}
 	if op == protocol.OpOK && s.onOK != nil {
 		s.onOK()
 	}
@@ -210,6 +217,18 @@ func (s *session) Complete(req uint64, frame []byte) {
 	}
 }
 
+// reportPublished calls onPublished if an OK is that of a publish. A malformed one fails the run when it arrives.
+func (s *session) reportPublished(payload []byte) {
+	var ok protocol.OKFrame
+	if ok.Decode(payload) != nil || (ok.RequestOp != protocol.OpPub && ok.RequestOp != protocol.OpPubBatch) {
+		return
+	}
+	var res protocol.PubResult
+	if res.Decode(ok.Result) == nil {
+		s.onPublished(res)
+	}
+}
+
 // CompleteRun implements coord.Client.
 func (s *session) CompleteRun(req uint64, frames []byte, size int) {
 	for frame := range slices.Chunk(frames, size) {
@@ -234,7 +253,7 @@ func (s *session) CompleteLast(_ uint64, frame []byte) {
 // Push implements coord.Client.
 func (s *session) Push(frames []byte) {
 	frames = bytes.Clone(frames)
-	sent, disks := sending{at: s.w.now}, s.w.sends()
+	sent, disks := sending{at: s.w.now}, s.w.sends(s.audited)
 	if n := s.host.node; n != nil {
 		status := n.Status()
 		sent.epoch, sent.follower = status.Epoch, status.Role != "leader"

@@ -26,8 +26,10 @@ type durable []*simdisk.Disk
 // durabilityCheck counts frames in order to sample them. It is nil in a run without these checks.
 type durabilityCheck struct {
 	flushed, visible int
-	buf              []byte
 }
+
+// diskReader finds out what is durable on a disk. It reuses one buffer for all files.
+type diskReader struct{ buf []byte }
 
 // flushed checks a FLUSHED frame that a node sends: its journal has a round as new as the one that it speaks of.
 func (w *world) flushed(h *host, f *peerwire.Flushed) {
@@ -38,7 +40,7 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 	if w.durability.flushed%flushedEvery != 0 {
 		return
 	}
-	if newest := w.durability.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
+	if newest := w.disks.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
 		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable",
 			h.id, f.Index, f.Log, newest)
 	}
@@ -46,7 +48,7 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 }
 
 // newestRound returns the highest index of a log that is durable in a host's journal.
-func (v *durabilityCheck) newestRound(h *host, log int) (newest wal.LogIndex) {
+func (v *diskReader) newestRound(h *host, log int) (newest wal.LogIndex) {
 	ofLog := func(p string) bool {
 		return journalFile(p) && path.Base(path.Dir(p)) == strconv.Itoa(log)
 	}
@@ -62,8 +64,8 @@ func (v *durabilityCheck) newestRound(h *host, log int) (newest wal.LogIndex) {
 }
 
 // sends is called when a node sends a client something, and returns what the disks have then, if that is to be compared.
-func (w *world) sends() (now durable) {
-	if w.durability == nil {
+func (w *world) sends(audited bool) (now durable) {
+	if w.durability == nil && !audited {
 		return nil
 	}
 	for _, h := range w.hosts {
@@ -71,9 +73,11 @@ func (w *world) sends() (now durable) {
 			return nil // what it has lost since may have counted
 		}
 	}
-	w.durability.visible++
-	if w.durability.visible%visibleEvery != 0 {
-		return nil
+	if !audited {
+		w.durability.visible++
+		if w.durability.visible%visibleEvery != 0 {
+			return nil
+		}
 	}
 	for _, h := range w.hosts {
 		now = append(now, surely(h))
@@ -90,7 +94,7 @@ func (w *world) visible(p place, id [2]uint64) {
 	}
 	var on int
 	for _, d := range disks {
-		if w.durability.onDisk(d, p, valueOf(id[0], id[1])) {
+		if w.disks.onDisk(d, p, valueOf(id[0], id[1])) {
 			on++
 		}
 	}
@@ -101,7 +105,7 @@ func (w *world) visible(p place, id [2]uint64) {
 }
 
 // onDisk tells whether a disk holds a record for sure, in the journal or in a segment.
-func (v *durabilityCheck) onDisk(d *simdisk.Disk, at place, value []byte) (found bool) {
+func (v *diskReader) onDisk(d *simdisk.Disk, at place, value []byte) (found bool) {
 	stream := wal.StreamID{Kind: wal.Messages, Topic: at.topic, Partition: at.partition}
 	records := func(p string) bool { return !found && (journalFile(p) || path.Ext(p) == ".mqs") }
 	v.each(d, records, func(p string, b []byte) {
@@ -128,7 +132,7 @@ func surely(h *host) *simdisk.Disk {
 }
 
 // each calls f for the files that are wanted, but for those that were set aside.
-func (v *durabilityCheck) each(left *simdisk.Disk, want func(p string) bool, f func(p string, b []byte)) {
+func (v *diskReader) each(left *simdisk.Disk, want func(p string) bool, f func(p string, b []byte)) {
 	for _, p := range left.Paths() {
 		if want(p) && !quarantined(p) {
 			v.buf = left.ReadFileInto(v.buf, p)

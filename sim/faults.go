@@ -36,6 +36,7 @@ var faultKinds = []faultKind{
 	{"wrong clock", 1, (*scenario).clockFault},
 	{"slow disk", 1, (*scenario).slowDisk},
 	{"hanging disk", 2, (*scenario).hangingDisk},
+	{hangingJournal, 2, (*scenario).hangJournal},
 	{"failed flush", 1, (*scenario).failedFlush},
 	{"full disk", 1, (*scenario).fullDisk},
 	{"bit flip", 2, (*scenario).bitFlip},

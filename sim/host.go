@@ -64,6 +64,7 @@ type host struct {
 	// said has the events that its processes have logged.
 	said      map[logevent.ID]bool
 	deletions *deletionCheck
+	fileOrder fileOrderCheck
 	// broken: the process says that its disk has failed.
 	broken bool
 	// wiped: its disk was replaced by an empty one.
@@ -195,6 +196,9 @@ func (h *host) engineOptions(dir string) engine.Options {
 	life := h.life
 	o := engine.DefaultOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes = 512<<10, 4, 64<<10
+	if h.w.follows(plotHangingJournal) {
+		o.JournalMinFiles, o.JournalMaxFiles = canaryJournalFiles, canaryJournalFiles
+	}
 	o.SegmentMaxBytes, o.Shards = 64<<10, h.w.logs
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, retentionEvery
@@ -241,7 +245,8 @@ func (h *host) start() {
 	if h.alone {
 		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
 	}
-	h.disk.OnStep(h.deletions.before)
+	h.fileOrder = fileOrderCheck{h: h}
+	h.disk.OnStep(h.beforeDiskOp)
 	h.lookAtLateWrites()
 	h.lookAtTrash()
 	n, err := engine.OpenNode(no)
@@ -257,6 +262,12 @@ func (h *host) start() {
 	h.node, h.paused, h.next = n, false, h.w.now
 	h.w.clocks.started(h)
 	h.w.net.connectAll()
+}
+
+// beforeDiskOp checks a disk operation before it takes effect.
+func (h *host) beforeDiskOp(op *ring.Op) {
+	h.fileOrder.before(op)
+	h.deletions.before(op)
 }
 
 // kill ends the process at once; the disk keeps what the kernel had.

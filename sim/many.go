@@ -144,7 +144,7 @@ func Required() []string {
 		list = append(list, k.name)
 	}
 	return slices.Concat(list, requiredSituations, kafkaSituations, clockSituations, importSituations,
-		operatorSituations, standaloneSituations, freezeSituations, reminderSituations)
+		operatorSituations, standaloneSituations, freezeSituations, reminderSituations, hangSituations)
 }
 
 // requiredPercent is in how many of a hundred seeds each of Required has to occur.

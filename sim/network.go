@@ -224,6 +224,7 @@ func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
 // Append implements engine.Peers.
 func (l link) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	frame, b := *a, onWire(payload)
+	l.h.fileOrder.sent(a, payload)
 	ok := l.n.send(l.h.id, to, peerwire.Log, func(h *host) { h.node.Append(l.h.id, &frame, b) })
 	if ok && owner != nil {
 		owner.Release()

@@ -117,7 +117,7 @@ var requiredSituations = []string{
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
 	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
-	writeOutlivedProcess, startedBeforeWrite, fileShrunk,
+	writeOutlivedProcess, startedBeforeWrite, fileShrunk, snapshotCompared, removalCompared, readAfterOK,
 }
 
 // observer reads what a node logs.
@@ -145,6 +145,9 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 	h.checkExpiry(id, r)
 	if o.life == h.life {
 		h.said[id] = true
+		if id == logevent.JournalRecovered {
+			h.fileOrder = fileOrderCheck{h: h} // the engine was reopened, so the node no longer leads
+		}
 		if h.w.triggers[id] != nil {
 			h.w.triggers[id](h)
 		}

@@ -38,6 +38,8 @@ const (
 	plotWrongClockLeads
 	plotClockJump
 	plotLostRebalance
+	plotHangingJournal
+	plotHangingMajority
 )
 
 const fullDuringCompaction = "full follower during compaction"
@@ -59,6 +61,8 @@ var plots = map[uint64]plot{
 	plotWrongClockLeads:  {withClockFaults, (*scenario).leadWithWrongClock, 3 * time.Second},
 	plotClockJump:        {withClockFaults, (*scenario).jumpLeaderClock, 2 * time.Second},
 	plotLostRebalance:    {nil, (*scenario).loseRebalance, 5 * time.Second},
+	plotHangingJournal:   {withRemovals, (*scenario).hangRepeatedly, 6 * time.Second},
+	plotHangingMajority:  {withoutPowerCuts, (*scenario).hangMajority, 2 * time.Second},
 }
 
 func (w *world) follows(plot uint64) bool { return w.seed%plotRuns == plot }

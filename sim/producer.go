@@ -63,6 +63,9 @@ func (p *producer) begin(to replica.NodeID) {
 		return
 	}
 	p.s.onEnd = func() { p.again(0) }
+	if !p.r.fades {
+		p.s.readBackEvery(readBackSample, p.topic, p.partition)
+	}
 	p.pump()
 	p.watch()
 }

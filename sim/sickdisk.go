@@ -56,7 +56,7 @@ func (s *scenario) crashSickLeader() {
 
 // unflushedRounds returns how many rounds are durable on both other nodes but not on h.
 func (s *scenario) unflushedRounds(h *host) (n int) {
-	var v durabilityCheck
+	v := &s.w.disks
 	a, b := s.w.hosts[h.id%3], s.w.hosts[(h.id+1)%3]
 	for log := range s.w.logs {
 		n += max(int(min(v.newestRound(a, log), v.newestRound(b, log)))-int(v.newestRound(h, log)), 0)

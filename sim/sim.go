@@ -123,6 +123,7 @@ type scenario struct {
 	kafka    *kafkaLoad    // nil in most runs
 	imported *importLoad   // nil in most runs
 	operator *operatorLoad // nil in most runs
+	canary   *canary       // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }

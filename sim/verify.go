@@ -205,6 +205,7 @@ func (s *scenario) stopGroups() {
 	s.archive.stop()
 	s.workers.stop()
 	s.operator.stop()
+	s.canary.stop()
 	s.resized.stop()
 	if s.short.group != nil {
 		s.short.group.stop()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // world is the simulated time, and everything that happens in it.
@@ -45,8 +46,11 @@ type world struct {
 	seen map[string]int
 	// durability is nil in a run that compares nothing with the disks; see durability.go.
 	durability *durabilityCheck
+	disks      diskReader
 	// heard is what the disks had when a node sent what a client gets at this moment; nil: that isn't compared.
 	heard durable
+	// trimmedBefore has the highest bound of the trims that any leader has proposed; see fileorder.go.
+	trimmedBefore map[wal.StreamID]uint64
 	// triggers are called when a node logs an event.
 	triggers map[logevent.ID]func(*host)
 	log      io.Writer // Options.Log

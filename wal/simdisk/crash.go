@@ -102,6 +102,19 @@ func (d *Disk) Pending() []Item {
 	return list
 }
 
+// HasUnflushedSectors reports whether any file whose path match accepts has a sector that is not durable. It is much
+// cheaper than Pending. match must not call the disk.
+func (d *Disk) HasUnflushedSectors(match func(path string) bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for p, n := range d.visibleNames {
+		if len(n.dirty) > 0 && match(p) {
+			return true
+		}
+	}
+	return false
+}
+
 // Crash returns a copy of the disk as a power cut would leave it now, and does not change d. pick decides the fate of
 // each pending item; nil drops them all. The copy has no open files, operations in flight, faults, holds or hooks.
 func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
