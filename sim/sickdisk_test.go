@@ -71,8 +71,8 @@ func TestSickDisk_TheFollowersCommitAndOneTakesOver(t *testing.T) {
 				if took := s.slowestOf(t, 80, 0); took > 2*healthy {
 					t.Errorf("a publish took %v, and at most %v with healthy disks", took, healthy)
 				}
-				if old.blockingFlushes > 1 {
-					t.Errorf("%d slow writes blocked a thread, want only the first", old.blockingFlushes)
+				if old.blockingFlushes > 0 {
+					t.Errorf("%d slow writes blocked a thread", old.blockingFlushes)
 				}
 				s.awaitSuccessor(t, old, deadline)
 			})
@@ -80,15 +80,12 @@ func TestSickDisk_TheFollowersCommitAndOneTakesOver(t *testing.T) {
 	}
 }
 
-// Readers see a message after the leader's flush, which a stall in the past is no reason to skip.
-func TestSickDisk_AfterAStallAnOKStillWaitsForAFastFlush(t *testing.T) {
+func TestSickDisk_AnOKDoesNotWaitForASlightlySlowerLeader(t *testing.T) {
 	s := formed(t)
 	leader := s.w.leader()
-	leader.flushDelay = 80 * time.Millisecond
-	s.slowestOf(t, 1, 200*time.Millisecond)
 	leader.flushDelay = 5 * time.Millisecond
 	for range 5 {
-		if took := s.slowestOf(t, 1, 0); took < leader.flushDelay || took > 2*leader.flushDelay {
+		if took := s.slowestOf(t, 1, 0); took >= leader.flushDelay {
 			t.Errorf("a publish was acknowledged after %v", took)
 		}
 	}
@@ -113,8 +110,7 @@ func TestSickDisk_TheLeaderStaysIfAMajorityIsSlow(t *testing.T) {
 	const ms = time.Millisecond
 	for _, delays := range [][3]time.Duration{ // the leader's first
 		{80 * ms, 80 * ms, 80 * ms}, {300 * ms, 300 * ms, 300 * ms}, {300 * ms, 80 * ms, 80 * ms},
-		{300 * ms, 300 * ms, 0},
-		{1500 * ms, 200 * ms, 200 * ms}, // rounds wait for longer than a flush may take
+		{300 * ms, 300 * ms, 0}, {600 * ms, 600 * ms, 600 * ms},
 	} {
 		t.Run(fmt.Sprint(delays), func(t *testing.T) {
 			s := formedWithLogs(t, 2)
@@ -128,6 +124,40 @@ func TestSickDisk_TheLeaderStaysIfAMajorityIsSlow(t *testing.T) {
 				t.Errorf("the leader of epoch %d is now %+v: %s", epoch, st, s.w.report())
 			}
 		})
+	}
+}
+
+// Its rounds wait for longer than a flush may take, which must not count as a stalled flush.
+func TestSickDisk_AVerySlowLeaderStaysWhileItsFollowersLag(t *testing.T) {
+	const ms = time.Millisecond
+	s := formedWithLogs(t, 2)
+	s.slowestOf(t, 120, 0)
+	leader, followers := s.roles()
+	epoch := leader.node.Status().Epoch
+	leader.flushDelay, followers[0].flushDelay, followers[1].flushDelay = 1500*ms, 400*ms, 400*ms
+	s.slowestOf(t, 100, 100*ms)
+	s.w.run(s.w.now+1500*ms, nil) // after 2 s, idle followers count as keeping up
+	if st := leader.node.Status(); !st.Serving || st.Epoch != epoch || leader.said[logevent.DiskStalled] {
+		t.Errorf("the leader of epoch %d is now %+v: %s", epoch, st, s.w.report())
+	}
+}
+
+// Followers that flush within 250 ms keep up, although they are slow.
+func TestSickDisk_AStalledLeaderHandsOverToSlowFollowersOnce(t *testing.T) {
+	const ms = time.Millisecond
+	s := formedWithLogs(t, 2)
+	s.slowestOf(t, 120, 0)
+	old, followers := s.roles()
+	old.flushDelay, followers[0].flushDelay, followers[1].flushDelay = 1500*ms, 200*ms, 200*ms
+	s.slowestOf(t, 1, slowDiskBound)
+	successor := s.w.leader()
+	if successor == nil || successor == old {
+		t.Fatalf("the stalled leader has not handed over: %s", s.w.report())
+	}
+	epoch := successor.node.Status().Epoch
+	s.slowestOf(t, 100, 100*ms)
+	if st := successor.node.Status(); !st.Serving || st.Epoch != epoch {
+		t.Errorf("the leader of epoch %d is now %+v: %s", epoch, st, s.w.report())
 	}
 }
 
