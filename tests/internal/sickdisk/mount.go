@@ -10,12 +10,13 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/loopdev"
 )
 
 const (
-	loopControl = "/dev/loop-control"
-	imageName   = "image"
-	minSize     = 16 << 20
+	imageName = "image"
+	minSize   = 16 << 20
 )
 
 // root is the temporary directory that holds a disk's two mount points.
@@ -60,7 +61,7 @@ func probeHost() error {
 			return err
 		}
 	}
-	for _, device := range []string{"/dev/fuse", loopControl} {
+	for _, device := range []string{"/dev/fuse", loopdev.ControlPath} {
 		f, err := os.OpenFile(device, os.O_RDWR, 0)
 		if err != nil {
 			return err
@@ -119,32 +120,7 @@ func mountLoop(path, dir string) error {
 }
 
 func attachFreeLoop(image *os.File) (*os.File, error) {
-	loop, err := attachLoop(image)
-	for errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENXIO) { // another process got that device first
-		loop, err = attachLoop(image)
-	}
-	return loop, err
-}
-
-func attachLoop(image *os.File) (*os.File, error) {
-	control, err := os.Open(loopControl)
-	if err != nil {
-		return nil, err
-	}
-	defer control.Close()
-	n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
-	if err != nil {
-		return nil, fmt.Errorf("finding a free loop device: %w", err)
-	}
-	loop, err := os.OpenFile(fmt.Sprint("/dev/loop", n), os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
-	config := unix.LoopConfig{Fd: uint32(image.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
-	if err := unix.IoctlLoopConfigure(int(loop.Fd()), &config); err != nil {
-		return nil, errors.Join(fmt.Errorf("configuring %s: %w", loop.Name(), err), loop.Close())
-	}
-	return loop, nil
+	return loopdev.Attach(image, unix.LoopInfo64{})
 }
 
 func run(cmd *exec.Cmd) error {
