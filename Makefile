@@ -447,9 +447,9 @@ soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
 # Only rows that are chosen by name can need the model.
-bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail] [PROFILE=1] [ARGS=--help]
+bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|faults] [PROFILE=1] [ARGS=--help]
 	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
-		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) $(if $(PROFILE),--profile) $(ARGS)
+		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows '$(ROWS)') $(if $(PROFILE),--profile) $(ARGS)
 
 bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
 	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)

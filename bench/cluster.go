@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -29,7 +28,7 @@ func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness
 	nodes := make(harness.Nodes, count)
 	for i := range nodes {
 		nodes[i] = &harness.Node{ID: i, Name: fmt.Sprint("node ", i), Options: harness.Options{Binary: r.binary(),
-			DataDir: filepath.Join(r.dataDir(), fmt.Sprint(i)), Config: r.config(), LogPath: r.mortardLog(),
+			DataDir: nodeDataDir(r.dir, i), Config: r.config(), LogPath: r.mortardLog(),
 			Kafka: kafka}}
 		if r.target != nil && r.target.model {
 			nodes[i].Env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
@@ -103,7 +102,7 @@ func (r *runner) serve(ctx context.Context, count int, kafka bool) (*mortardServ
 		nodes.Kill()
 		return nil, err
 	}
-	m := &mortardServer{addr: led.ClientAddr, group: groupName, nodes: []*harness.Daemon{led.Daemon()}}
+	m := &mortardServer{addr: led.ClientAddr, group: groupName, nodes: []*harness.Daemon{led.Daemon()}, byID: nodes}
 	for _, other := range nodes {
 		if other != led {
 			m.nodes = append(m.nodes, other.Daemon())

@@ -26,7 +26,7 @@ type Environment struct {
 	Command    string
 	Peers      []string `json:",omitempty"` // name: version, setting
 	Java       string   `json:",omitempty"`
-	// Skipped are the selected systems that cannot run, as "name: reason".
+	// Skipped are the selected systems and rows that cannot run, as "name: reason".
 	Skipped []string `json:",omitempty"`
 }
 
@@ -56,6 +56,11 @@ func ReadEnvironment(cfg *Config) *Environment {
 		case version != "":
 			e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; heap %d MiB", s.name, version, cfg.Versus.heapMiB()))
 			e.Java, _, _ = strings.Cut(output("java", "--version"), "\n")
+		}
+	}
+	for _, st := range cfg.steps() {
+		if err := st.checkSupported(); err != nil {
+			e.Skipped = append(e.Skipped, fmt.Sprintf("%s: %v", st.name, err))
 		}
 	}
 	var u unix.Utsname

@@ -49,6 +49,10 @@ var rowInventory = []inventoryEntry{
 	{"cluster-single", "One publish at a time on three nodes, with and without peer_tls."},
 	{"cluster-backlog-*", "A backlog on three nodes, by default and from the leader only. An idle leader serves both."},
 	{"model-*", "Eight publishers on one shard or eight, on three nodes with a modelled device."},
+	{"fault-*-disk-*", "One of three disks stalls for 150 ms in every second, or 15 ms in every 200. It needs root."},
+	{"fault-leader-device", "The leader's device stops for 10 s. It needs root."},
+	{"fault-*-pause", "One of three processes is paused for 3 s."},
+	{"fault-leader-stop fault-leader-kill", "The leader gets SIGTERM or SIGKILL."},
 }
 
 // workloadInventory describes Workloads.
@@ -89,6 +93,7 @@ func WriteInventory(w io.Writer) error {
 	b.WriteString("Rows, for ROWS= or --rows\n")
 	describe(&b, rowInventory, VersusRows())
 	b.WriteString("\nROWS=deployed selects\n" + nameLines(DeployedRows()))
+	b.WriteString("\nROWS=faults selects the rows that start with fault-. A * in a name matches any text.\n")
 	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))
 	b.WriteString("\nWorkloads, for --workloads\n")
 	describe(&b, workloadInventory, Workloads)

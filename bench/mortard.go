@@ -49,6 +49,8 @@ type mortardServer struct {
 	addr  string
 	topic uint16
 	group string
+	// byID has the same nodes, for restarts. Only runner.serve sets it.
+	byID harness.Nodes
 }
 
 func (m *mortardServer) create(_ context.Context, sh shape) (err error) {

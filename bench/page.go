@@ -66,11 +66,12 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 
 // pageSections returns the sections for which a run has results.
 func pageSections(env *Environment, list []*group) []pageSection {
+	faults, list := splitFaults(list)
 	tail, others := splitTail(list)
-	return append(tailSections(env, tail), shortRunSections(env, others)...)
+	return slices.Concat(tailSections(env, tail), faultSections(env, faults), shortRunSections(env, others))
 }
 
-// shortRunSections returns the sections that do not come from the long run.
+// shortRunSections returns the sections that come neither from the long run nor from FaultRows.
 func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
 	add := func(name, text string) {
 		sections = append(sections, pageSection{name: name, text: text})

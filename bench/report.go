@@ -84,7 +84,10 @@ func (s *Sample) brief() string {
 	if q := s.DeliverLatency; q != nil {
 		fmt.Fprintf(&b, "  until arrival p50 %s p99 %s us", num(q.P50), num(q.P99))
 	}
-	if s.Workload == Versus && s.CPU != nil {
+	if f := s.Fault; f != nil {
+		fmt.Fprintf(&b, "  longest %s us, %d of %d faults confirmed in %.2f s, idle %.0f%%", num(s.Latency.Max),
+			f.Confirmed, f.Count, f.Seconds, s.CPU.idlePercent())
+	} else if s.Workload == Versus && s.CPU != nil {
 		fmt.Fprintf(&b, "  broker CPU %s us/msg, idle %.0f%%", num(cpu(s)), s.CPU.idlePercent())
 	}
 	if s.Overloaded {

@@ -47,6 +47,8 @@ type Sample struct {
 	BusyDisk bool `json:",omitempty"`
 	// Pauses are those of the machine during a turn of the Versus workload at a fixed rate.
 	Pauses *Pauses `json:",omitempty"`
+	// Fault is set in the turns of FaultRows.
+	Fault *FaultOutcome `json:",omitempty"`
 
 	Messages     uint64  `json:",omitempty"`
 	Seconds      float64 `json:",omitempty"`
@@ -316,7 +318,9 @@ func crashed(srv server) error {
 	return errors.Join(errs...)
 }
 
-func (r *runner) dataDir() string { return filepath.Join(r.dir, "data") }
+const dataDirName = "data"
+
+func (r *runner) dataDir() string { return filepath.Join(r.dir, dataDirName) }
 
 // lock waits for the exclusive lock on path; the file stays.
 func lock(ctx context.Context, path string, log io.Writer) (unlock func(), err error) {

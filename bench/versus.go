@@ -27,6 +27,7 @@ type VersusConfig struct {
 	// WarmupLimit bounds a broker's warm-up for one kind of load. Kafka begins with single publishes, and gets 2.5
 	// times as long on three nodes, and twice as long on one node in the long run. mortard gets a sixth, and RocketMQ
 	// a quarter after its first. A sixth also bounds the wait for a quiet disk before a latency turn.
+	// In FaultRows, Kafka gets half.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
 	// and RocketMQ gets a quarter of either.
@@ -36,6 +37,8 @@ type VersusConfig struct {
 
 	// shortened gives each row fewer and shorter turns.
 	shortened bool
+	// testDiskMiB, if set, is the size of each disk in FaultRows.
+	testDiskMiB int
 }
 
 func defaultVersus() VersusConfig {

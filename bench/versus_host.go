@@ -19,6 +19,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -38,9 +39,14 @@ type hostKey struct {
 	nodes  int
 	// peerRoundTrip is added between the nodes of mortard.
 	peerRoundTrip time.Duration
+	// faults marks the host of FaultRows.
+	faults bool
 }
 
 func (k hostKey) String() string {
+	if k.faults {
+		return k.broker + "-faults"
+	}
 	if k.peerRoundTrip > 0 {
 		return fmt.Sprint(k.broker, "-", k.nodes, "-", k.peerRoundTrip)
 	}
@@ -63,6 +69,13 @@ type host struct {
 	backlogs map[string]*load.Job
 	// warm records the warm-up for each kind of load.
 	warm map[string]warmup
+
+	// The remaining fields serve FaultRows. disks has each node's disk, if this machine can stall one.
+	disks []*stalldisk.Disk
+	// assignment has the replicas of Kafka's topics.
+	assignment []int32
+	// restarted says that a node has started again since the warm-up.
+	restarted bool
 }
 
 // startHost starts a broker with its default settings and its data in dir.
@@ -80,11 +93,19 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
-	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB()}
+	if key.faults && checkDiskStalls() == nil {
+		if err := h.mountDisks(ctx, key, cfg.Versus.faultDiskMiB()); err != nil {
+			return nil, errors.Join(err, h.removeData())
+		}
+	}
+	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB(), Failover: key.faults}
 	switch key.broker {
 	case floorName:
 		h.floor, err = startFloor(ctx, cfg, filepath.Join(dir, "log"))
 	case kafkaSystem:
+		if key.faults {
+			h.assignment = kafkaFaultReplicas
+		}
 		o.KeyStore, err = h.certify()
 		if err != nil {
 			break
@@ -99,7 +120,7 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 		err = h.startMortard(ctx, cfg, key)
 	}
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
+		return nil, errors.Join(err, h.removeData())
 	}
 	return h, nil
 }
@@ -145,10 +166,17 @@ func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error
 	if release && refusedConfiguration(err) { // the first release has no Kafka listener
 		m, err = r.serve(ctx, key.nodes, false)
 	}
-	if err == nil {
-		h.mortard, h.kafkaAddr = m, m.nodes[0].KafkaAddr
+	if err != nil {
+		return r.skipIfRefused(err)
 	}
-	return r.skipIfRefused(err)
+	h.mortard, h.kafkaAddr = m, m.nodes[0].KafkaAddr
+	if key.faults { // the leader will change
+		m.addr = m.byID.Addrs()
+		if h.kafkaAddr != "" {
+			h.kafkaAddr = m.byID.KafkaAddrs()
+		}
+	}
+	return nil
 }
 
 func (h *host) stop() error {
@@ -160,7 +188,14 @@ func (h *host) stop() error {
 	default:
 		h.mortard.kill()
 	}
-	return os.RemoveAll(h.dir)
+	return h.removeData()
+}
+
+func (h *host) removeData() (err error) {
+	for _, disk := range h.disks {
+		err = errors.Join(err, disk.Close())
+	}
+	return errors.Join(err, os.RemoveAll(h.dir))
 }
 
 func (h *host) daemons() []*harness.Daemon {
@@ -259,7 +294,9 @@ func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
 		go func() {
 			select {
 			case <-d.Exited():
-				cancel(d.Crashed())
+				if err := d.Crashed(); err != nil { // and not ended by a fault
+					cancel(err)
+				}
 			case <-ctx.Done():
 			}
 		}()
@@ -290,8 +327,13 @@ func (h *host) settle() error {
 	return h.awaitIdle()
 }
 
-// flush writes the dirty pages of the host's file system.
-func (h *host) flush() error { return flushFileSystem(h.dir) }
+// flush writes the dirty pages of the host's file systems.
+func (h *host) flush() (err error) {
+	for _, disk := range h.disks {
+		err = errors.Join(err, flushFileSystem(disk.Dir()))
+	}
+	return errors.Join(err, flushFileSystem(h.dir))
+}
 
 func flushFileSystem(path string) error {
 	dir, err := os.Open(path)

@@ -128,6 +128,9 @@ func (c *Config) steps() (steps []step) {
 			if r.tail {
 				t.rounds = tailTurns
 			}
+			if r.fault != nil {
+				t.rounds = r.fault.defaultRounds()
+			}
 		}
 		if v.shortened {
 			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5

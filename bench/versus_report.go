@@ -22,11 +22,12 @@ func eachResult(list []*group, fn func(*row, *group)) {
 
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
+	faults, list := splitFaults(list)
 	tail, others := splitTail(list)
 	lines := latencyLines(others)
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
-		otherTable(list),
+		otherTable(list), faultTable(faultLines(faults)),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))

@@ -33,6 +33,8 @@ type row struct {
 	deployed bool
 	// tail marks the rows of TailRows.
 	tail bool
+	// fault is set in the rows of FaultRows.
+	fault *fault
 }
 
 // Rows that other code refers to.
@@ -137,7 +139,7 @@ func versusRows() []*row {
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
-	})
+	}, faultRows())
 	for _, r := range rows {
 		if r.job.Size == 0 {
 			r.job.Size = kib

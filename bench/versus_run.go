@@ -47,7 +47,7 @@ func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 	cfg := *r.cfg
 	cfg.Profile = false // profiles have turns of their own
 	a := &arena{r: &runner{cfg: &cfg, dir: r.dir, log: r.log}, hosts: map[hostKey]*host{}, broken: map[hostKey]bool{}}
-	steps := cfg.steps()
+	steps := slices.DeleteFunc(cfg.steps(), func(st step) bool { return st.checkSupported() != nil })
 	for i := range steps {
 		steps[i].entrants = slices.DeleteFunc(steps[i].entrants, func(name string) bool {
 			_, err := cfg.install(name)
@@ -77,7 +77,9 @@ func beyondSaturation(list []*group, rate float64) bool {
 	})
 }
 
-func (r *row) hostOf(s *system) hostKey { return hostKey{s.broker, max(r.nodes, 1), r.peerRoundTrip} }
+func (r *row) hostOf(s *system) hostKey {
+	return hostKey{s.broker, max(r.nodes, 1), r.peerRoundTrip, r.fault != nil}
+}
 
 func (a *arena) stopHostsExcept(steps []step) {
 	needed, needsJava := map[hostKey]bool{}, false
@@ -118,7 +120,7 @@ func (a *arena) runRow(ctx context.Context, st step, profile bool) {
 		}
 	}
 	for _, e := range running {
-		if profile && e.host.mortard != nil && e.row.job.Kind != "" {
+		if profile && e.host.mortard != nil && e.row.job.Kind != "" && e.row.fault == nil {
 			a.attempt(ctx, e, "profile", func() (string, error) { return a.profile(ctx, e) })
 		}
 	}
@@ -234,7 +236,7 @@ func (a *arena) measure(ctx context.Context, e *entrant, round int, gate *diskGa
 		return "", err
 	}
 	s.BusyDisk = busyDisk
-	s.WarmupSeconds, s.Unsteady = e.warmup.took.Seconds(), e.warmup.unsteady
+	s.WarmupSeconds, s.Unsteady = e.warmup.took.Seconds(), s.Unsteady || e.warmup.unsteady
 	a.samples = append(a.samples, s)
 	return s.brief(), nil
 }

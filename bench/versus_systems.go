@@ -150,7 +150,7 @@ func goClient(batches bool) func(*host, *row) load.Client {
 func franzClient(configs map[string]string) func(*host, *row) load.Client {
 	return func(h *host, r *row) load.Client {
 		return load.NewFranz(load.FranzOptions{Addr: h.kafkaAddr, Replicas: max(r.nodes, 1), Configs: configs,
-			RoundTrip: r.roundTrip})
+			Assignment: h.assignment, RoundTrip: r.roundTrip})
 	}
 }
 

@@ -73,6 +73,13 @@ func (e *entrant) warmUp(ctx context.Context) error {
 		return nil
 	case e.host.model: // full speed would only fill the page cache
 		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
+	case e.row.fault != nil: // full speed would fill the small disks
+		warming.row = &row{job: load.Job{Kind: load.Deliver, Size: kib, Rate: highStallRate}, partitions: 1}
+		if e.host.jvm == nil {
+			limit /= 6
+		} else {
+			limit /= 2
+		}
 	case e.host.jvm == nil:
 		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
 		warming.client, warming.java = goClient(true)(e.host, warming.row), nil

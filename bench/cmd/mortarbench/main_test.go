@@ -182,3 +182,13 @@ func TestRun_ListNamesEveryRowAndWorkload(t *testing.T) {
 		}
 	}
 }
+
+func TestChooseRows_ExpandsPatternsAndKeepsUnknownNames(t *testing.T) {
+	want := []string{"fault-leader-pause", "fault-follower-pause", "none-*", "[", "jobs"}
+	if got := chooseRows("fault-*-pause,none-*,[,jobs"); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+	if got, want := chooseRows("faults"), chooseRows("fault-*"); !slices.Equal(got, want) {
+		t.Errorf("faults selects %q, want %q", got, want)
+	}
+}

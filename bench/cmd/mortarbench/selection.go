@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -101,11 +102,25 @@ func chooseRows(text string) (rows []string) {
 			rows = append(rows, bench.VersusRows()...)
 		case "deployed":
 			rows = append(rows, bench.DeployedRows()...)
+		case "faults":
+			rows = append(rows, bench.FaultRows()...)
 		case "tail":
 			rows = append(rows, bench.TailRows()...)
 		default:
-			rows = append(rows, name)
+			rows = append(rows, matchRows(name)...)
 		}
+	}
+	return rows
+}
+
+// matchRows returns the rows that match a pattern. If there are none, it returns the pattern, for validation to report.
+func matchRows(pattern string) []string {
+	rows := slices.DeleteFunc(bench.VersusRows(), func(name string) bool {
+		matched, err := path.Match(pattern, name)
+		return err != nil || !matched
+	})
+	if len(rows) == 0 {
+		return []string{pattern}
 	}
 	return rows
 }

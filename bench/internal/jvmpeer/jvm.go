@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -29,6 +30,8 @@ type Options struct {
 	HeapMiB int
 	// KeyStore, if set, is a PEM file with a key and its certificate. It gives a single Kafka node a TLS listener.
 	KeyStore string
+	// Failover keeps Kafka's default session timeout, so that it replaces a leader that has failed.
+	Failover bool
 }
 
 // heap returns the flags for a heap of a fixed size whose pages are touched at startup, not during a measurement.
@@ -58,11 +61,17 @@ func jarVersion(dir, artifact string) (string, error) {
 // processes are the programs of one peer. They are killed if this process dies.
 type processes struct {
 	log  string
-	cmds []*exec.Cmd
-	// alive ends when any of them has exited.
+	list []*process
+	// alive ends when any of them has exited unexpectedly.
 	alive  context.Context
 	exited context.CancelCauseFunc
-	done   []chan struct{}
+}
+
+type process struct {
+	cmd *exec.Cmd
+	// done is closed when it has exited.
+	done         chan struct{}
+	exitExpected atomic.Bool
 }
 
 func newProcesses(log string) *processes {
@@ -73,9 +82,27 @@ func newProcesses(log string) *processes {
 
 // start starts cmd. Outputs that it has not set go to the log.
 func (p *processes) start(name string, cmd *exec.Cmd) error {
+	started, err := p.launch(name, cmd)
+	if err == nil {
+		p.list = append(p.list, started)
+	}
+	return err
+}
+
+// restart replaces a process that has exited with one that has the same arguments.
+func (p *processes) restart(name string, index int) error {
+	old := p.list[index].cmd
+	started, err := p.launch(name, exec.Command(old.Path, old.Args[1:]...))
+	if err == nil {
+		p.list[index] = started
+	}
+	return err
+}
+
+func (p *processes) launch(name string, cmd *exec.Cmd) (*process, error) {
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer log.Close() // the process has its own descriptor
 	cmd.Stderr = log
@@ -84,15 +111,17 @@ func (p *processes) start(name string, cmd *exec.Cmd) error {
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start %s: %w", name, err)
+		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	done := make(chan struct{})
-	p.cmds, p.done = append(p.cmds, cmd), append(p.done, done)
+	started := &process{cmd: cmd, done: make(chan struct{})}
 	go func() {
-		defer close(done)
-		p.exited(errors.Join(fmt.Errorf("%s exited; see %s", name, p.log), cmd.Wait()))
+		defer close(started.done)
+		err := cmd.Wait()
+		if !started.exitExpected.Load() {
+			p.exited(errors.Join(fmt.Errorf("%s exited; see %s", name, p.log), err))
+		}
 	}()
-	return nil
+	return started, nil
 }
 
 // await polls until ready returns nil.
@@ -119,23 +148,23 @@ func (p *processes) Alive() context.Context { return p.alive }
 
 // Signal sends a signal to every process.
 func (p *processes) Signal(sig syscall.Signal) {
-	for _, cmd := range p.cmds {
-		_ = cmd.Process.Signal(sig) // Alive reports one that has exited
+	for _, each := range p.list {
+		_ = each.cmd.Process.Signal(sig) // Alive reports one that has exited
 	}
 }
 
 // Kill ends every process and waits for it.
 func (p *processes) Kill() {
 	p.Signal(syscall.SIGKILL)
-	for _, done := range p.done {
-		<-done
+	for _, each := range p.list {
+		<-each.done
 	}
 }
 
 // CompileTime returns the CPU time that the JVMs have spent in their just-in-time compilers.
 func (p *processes) CompileTime() (sum time.Duration) {
-	for _, cmd := range p.cmds {
-		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", cmd.Process.Pid)) // the pattern is valid
+	for _, each := range p.list {
+		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", each.cmd.Process.Pid)) // the pattern is valid
 		for _, task := range tasks {
 			stat, _ := os.ReadFile(task) // empty if the thread has ended
 			sum += compilerTime(stat)

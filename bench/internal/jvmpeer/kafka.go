@@ -42,17 +42,24 @@ type Kafka struct {
 	// Addr is the first node's address for clients, and TLSAddr that of its TLS listener, if it has one.
 	Addr, TLSAddr string
 	dir, keyStore string
+	failover      bool
 }
+
+// KafkaDataDir returns the data directory of a node, counted from 0, below Options.Dir.
+func KafkaDataDir(dir string, node int) string { return filepath.Join(dir, strconv.Itoa(node+1)) }
 
 // StartKafka starts a cluster and waits until all nodes serve.
 func StartKafka(ctx context.Context, o Options, nodes int) (*Kafka, error) {
-	k := &Kafka{processes: newProcesses(o.Log), Addr: harness.LastingAddr(), dir: o.Dir}
+	k := &Kafka{processes: newProcesses(o.Log), Addr: harness.LastingAddr(), dir: o.Dir, failover: o.Failover}
 	if o.KeyStore != "" && nodes == 1 {
 		k.TLSAddr, k.keyStore = harness.LastingAddr(), o.KeyStore
 	}
 	err := k.startNodes(ctx, o, nodes)
 	if err == nil {
-		err = k.await(ctx, func() error { return k.serving(ctx, nodes) })
+		err = k.await(ctx, func() error {
+			_, err := k.metadata(ctx)
+			return err
+		})
 	}
 	if err != nil {
 		k.Kill()
@@ -94,20 +101,23 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 	if id > 1 {
 		addr, roles, more = harness.LastingAddr(), "broker", ""
 	}
-	var secure []string
+	var optional []string
 	if k.TLSAddr != "" {
 		addr += ",SSL://" + k.TLSAddr
-		secure = []string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + k.keyStore,
+		optional = []string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + k.keyStore,
 			"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"}
 	}
-	return append(secure,
+	if !k.failover { // a node must not be fenced because the machine is saturated
+		optional = append(optional, "broker.session.timeout.ms=3600000")
+	}
+	return append(optional,
 		"node.id="+strconv.Itoa(id),
 		"process.roles="+roles,
 		"listeners=PLAINTEXT://"+addr+more,
 		"advertised.listeners=PLAINTEXT://"+addr,
 		"controller.listener.names=CONTROLLER",
 		"controller.quorum.voters=1@"+controller,
-		"log.dirs="+filepath.Join(k.dir, strconv.Itoa(id)),
+		"log.dirs="+KafkaDataDir(k.dir, id-1),
 		"min.insync.replicas="+strconv.Itoa(nodes/2+1),
 		"offsets.topic.replication.factor="+strconv.Itoa(nodes),
 		"transaction.state.log.replication.factor="+strconv.Itoa(nodes),
@@ -120,31 +130,30 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		// A deleted topic's dirty pages must be dropped before another broker is measured.
 		"log.initial.task.delay.ms=100",
 		"log.segment.delete.delay.ms=100",
-		// A node must not be fenced because the machine is saturated.
-		"broker.session.timeout.ms=3600000",
 		"initial.broker.registration.timeout.ms=600000",
 	)
 }
 
-func (k *Kafka) serving(ctx context.Context, nodes int) error {
+// metadata describes all topics. It fails unless all nodes serve.
+func (k *Kafka) metadata(ctx context.Context) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	c, err := kgo.NewClient(kgo.SeedBrokers(k.Addr), kgo.DisableClientMetrics())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.Close()
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c)
-	if err == nil && len(resp.Brokers) < nodes {
-		err = fmt.Errorf("%d of %d Kafka nodes serve", len(resp.Brokers), nodes)
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.SeedBrokers()[0])
+	if err == nil && len(resp.Brokers) < len(k.list) {
+		err = fmt.Errorf("%d of %d Kafka nodes serve", len(resp.Brokers), len(k.list))
 	}
-	return err
+	return resp, err
 }
 
 // Brokers returns the brokers' process ids.
 func (k *Kafka) Brokers() (pids []int) {
-	for _, cmd := range k.cmds {
-		pids = append(pids, cmd.Process.Pid)
+	for _, p := range k.list {
+		pids = append(pids, p.cmd.Process.Pid)
 	}
 	return pids
 }

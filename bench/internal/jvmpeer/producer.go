@@ -51,7 +51,7 @@ func StartProducer(o Options) (*Producer, error) {
 }
 
 // PID returns the JVM's process id.
-func (p *Producer) PID() int { return p.cmds[0].Process.Pid }
+func (p *Producer) PID() int { return p.list[0].cmd.Process.Pid }
 
 // events returns 4 MiB of JSON objects with the same fields and random values.
 func events() (text []byte) {

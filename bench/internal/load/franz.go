@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,10 +26,13 @@ const (
 
 // FranzOptions configure franz-go, a client of the Kafka protocol.
 type FranzOptions struct {
+	// Addr has one or more addresses, separated by commas.
 	Addr string
 	// Replicas and Configs are those of new topics. Replicas is -1 for the broker's default.
 	Replicas int
 	Configs  map[string]string
+	// Assignment, if set, replaces Replicas with the ids of the brokers that hold each partition. The first leads.
+	Assignment []int32
 	// RoundTrip is added to every connection; see [Dial].
 	RoundTrip time.Duration
 	// TLS excludes RoundTrip.
@@ -48,7 +52,7 @@ func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 	if f.TLS != nil {
 		opts = append(opts, kgo.DialTLSConfig(f.TLS))
 	}
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(f.Addr), kgo.DisableClientMetrics(),
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(strings.Split(f.Addr, ",")...), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(franzRetry), kgo.RetryBackoffFn(func(int) time.Duration { return franzRetry }))...)
 }
 
@@ -62,6 +66,13 @@ func (f franz) Create(ctx context.Context, t Topic) error {
 	defer c.Close()
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = t.Name, int32(t.Partitions), int16(f.Replicas)
+	if f.Assignment != nil {
+		topic.NumPartitions, topic.ReplicationFactor = -1, -1
+		for partition := range int32(t.Partitions) {
+			topic.ReplicaAssignment = append(topic.ReplicaAssignment,
+				kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: partition, Replicas: f.Assignment})
+		}
+	}
 	for name, value := range f.Configs {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}

@@ -61,6 +61,9 @@ type Job struct {
 	Values []byte
 	// Key, if set, appends the key of the nth message. It needs a single producer.
 	Key func(dst []byte, n uint64) []byte
+	// Failover prepares a Deliver job with one producer, one group and no keys for a change of leader: only the first
+	// delivery of each message counts.
+	Failover bool
 	// Meter, if set, runs the timed part of a Publish, Single, Paced or Deliver job, so that it can measure that part
 	// without connection setup and lead-in.
 	Meter func(timed func() error) error

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -52,6 +53,8 @@ type pacer struct {
 
 	mu        sync.Mutex
 	latencies []time.Duration
+	// delivered has the due times, which identify the messages. It is nil without Job.Failover.
+	delivered map[time.Duration]bool
 }
 
 func (l Library) paced(ctx context.Context, job Job, progress *atomic.Uint64) (Result, error) {
@@ -63,6 +66,9 @@ func (l Library) paced(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	}
 	defer c.close()
 	p := &pacer{job: job, crew: c, epoch: time.Now(), progress: progress}
+	if job.Failover {
+		p.delivered = make(map[time.Duration]bool, job.Messages(job.LeadIn+job.Duration))
+	}
 	arrived := func(_ int, v []byte) { p.complete(time.Duration(binary.BigEndian.Uint64(v))) }
 	err = l.withGroups(ctx, job, arrived, func(ctx context.Context) error {
 		if err := p.prime(ctx); err != nil {
@@ -100,13 +106,23 @@ func (p *pacer) complete(due time.Duration) {
 	took := time.Since(p.epoch) - due
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.job.Failover {
+		if p.delivered[due] {
+			return
+		}
+		p.delivered[due] = true
+	}
 	p.latencies = append(p.latencies, took)
 	p.progress.Add(1)
 }
 
 func (p *pacer) await(ctx context.Context, want uint64) error {
 	o := p.crew[0].o
-	return errors.Join(poll(ctx, func() bool { return p.progress.Load() >= want || o.err() != nil }), o.err())
+	err := poll(ctx, func() bool { return p.progress.Load() >= want || o.err() != nil })
+	if completed := p.progress.Load(); err != nil && completed < want {
+		err = fmt.Errorf("%d of the acknowledged messages did not arrive: %w", want-completed, err)
+	}
+	return errors.Join(err, o.err())
 }
 
 // run sends count messages, through the producers in turn, and waits until all are complete. It sleeps on a thread of

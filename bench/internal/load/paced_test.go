@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -79,4 +80,65 @@ func TestRun_EndsOnlyWithoutProgress(t *testing.T) {
 			}
 		}
 	})
+}
+
+// repeatingBroker acknowledges every message and delivers it twice, except for the one that it loses.
+type repeatingBroker struct {
+	serialBroker
+	values     chan []byte
+	sent, lost int
+	// flushed is called at each flush.
+	flushed func()
+}
+
+func (b *repeatingBroker) producer(context.Context, Job, int, *outcomes) (producer, error) {
+	return b, nil
+}
+
+func (b *repeatingBroker) send(_ context.Context, chunk []message, responded func()) error {
+	b.sent++
+	if b.sent != b.lost {
+		b.values <- chunk[0].value
+		b.values <- chunk[0].value // once this is received, the first has been counted
+	}
+	responded()
+	return nil
+}
+
+func (b *repeatingBroker) flush(context.Context) error {
+	b.flushed()
+	return nil
+}
+
+func (b *repeatingBroker) consume(ctx context.Context, _ Job, s sink) error {
+	for {
+		select {
+		case value := <-b.values:
+			s.value(value)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func TestPaced_RedeliveriesDoNotHideALostMessage(t *testing.T) {
+	job := Job{Kind: Deliver, Size: 8, Rate: 10_000, Duration: 5 * time.Millisecond, Failover: true}
+	b := &repeatingBroker{values: make(chan []byte), flushed: func() {}}
+	res, err := Library{b}.Run(t.Context(), job, new(atomic.Uint64))
+	if err != nil || res.Messages != 50 {
+		t.Fatalf("without a loss: %d messages and %v", res.Messages, err)
+	}
+
+	ctx, stopWaiting := context.WithCancel(t.Context())
+	defer stopWaiting()
+	b.lost = b.sent + 20
+	b.flushed = func() {
+		if b.sent > b.lost {
+			stopWaiting()
+		}
+	}
+	_, err = Library{b}.Run(ctx, job, new(atomic.Uint64))
+	if err == nil || !strings.HasPrefix(err.Error(), "1 of the acknowledged messages did not arrive") {
+		t.Errorf("with a loss: %v", err)
+	}
 }

@@ -1,0 +1,141 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+)
+
+// faultKind is what happens to a node.
+type faultKind int
+
+const (
+	diskStall faultKind = iota
+	processPause
+	processStop
+	processKill
+)
+
+const (
+	// faultDelay is the time from the start of a turn to its first fault.
+	faultDelay = 100 * time.Millisecond
+	// recoveryTime is how long the load continues after a single fault.
+	recoveryTime = time.Second
+)
+
+// fault is what a row does to one of three nodes.
+type fault struct {
+	kind     faultKind
+	follower bool
+	// length is that of a stall or a pause. A node that has exited stays down until the turn ends, and at least so long.
+	length time.Duration
+	// period is the time from the start of one fault to the next, or 0 for a single fault.
+	period time.Duration
+}
+
+func (f *fault) repeats() bool { return f.period > 0 }
+
+func (f *fault) endsProcess() bool { return f.kind == processStop || f.kind == processKill }
+
+// schedule returns the number of faults in a turn of at least the wanted length, and the length that they need.
+func (f *fault) schedule(wanted time.Duration) (count int, turn time.Duration) {
+	if !f.repeats() {
+		return 1, max(wanted, faultDelay+f.length+recoveryTime)
+	}
+	periods := (wanted + f.period - 1) / f.period
+	return int(periods), periods * f.period
+}
+
+// FaultOutcome says what happened in a turn of one of FaultRows.
+type FaultOutcome struct {
+	// Count is the number of faults, and Seconds their total length. That of a stop or a kill ends at the exit.
+	Count   int
+	Seconds float64
+	// Confirmed counts the faults at whose end a write was waiting, or the process was paused or had exited.
+	Confirmed     int
+	LeaderChanged bool `json:",omitempty"`
+	// Baseline is the adjacent turn without faults. Its own outcome has only LeaderChanged.
+	Baseline *Sample `json:",omitempty"`
+}
+
+// injector applies a fault to one node, and records the outcome.
+type injector struct {
+	fault   *fault
+	host    *host
+	node    int
+	outcome *FaultOutcome
+}
+
+// run injects count faults. No disk is stalled and no process paused when it returns, even if ctx has ended.
+func (in *injector) run(ctx context.Context, count int) error {
+	next := time.Now().Add(faultDelay)
+	for range count {
+		if err := sleepFor(ctx, time.Until(next)); err != nil {
+			return err
+		}
+		began := time.Now()
+		confirmed, err := in.inject(ctx)
+		if err != nil {
+			return err
+		}
+		in.outcome.Count++
+		in.outcome.Seconds += time.Since(began).Seconds()
+		if confirmed {
+			in.outcome.Confirmed++
+		}
+		next = next.Add(in.fault.period)
+	}
+	return nil
+}
+
+func (in *injector) inject(ctx context.Context) (confirmed bool, err error) {
+	switch in.fault.kind {
+	case diskStall:
+		return in.stallDisk(ctx)
+	case processPause:
+		return in.pauseProcess(ctx)
+	case processStop:
+		return true, in.host.cluster().End(ctx, in.node, syscall.SIGTERM)
+	default:
+		return true, in.host.cluster().End(ctx, in.node, syscall.SIGKILL)
+	}
+}
+
+func (in *injector) stallDisk(ctx context.Context) (confirmed bool, err error) {
+	disk := in.host.disks[in.node]
+	err = disk.Stall(func() error {
+		interrupted := sleepFor(ctx, in.fault.length)
+		pending, err := disk.PendingWrites()
+		confirmed = pending > 0
+		return errors.Join(interrupted, err)
+	})
+	return confirmed, err
+}
+
+func (in *injector) pauseProcess(ctx context.Context) (confirmed bool, err error) {
+	pid := in.host.cluster().Brokers()[in.node]
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		return false, err
+	}
+	interrupted := sleepFor(ctx, in.fault.length)
+	confirmed = isPaused(pid)
+	return confirmed, errors.Join(interrupted, syscall.Kill(pid, syscall.SIGCONT))
+}
+
+func isPaused(pid int) bool {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return err == nil && bytes.Contains(status, []byte("\nState:\tT"))
+}
+
+func sleepFor(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}

@@ -1,0 +1,121 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
+	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// faultCluster is three nodes of mortard or Kafka, numbered from 0.
+type faultCluster interface {
+	// Brokers returns the process id of each node.
+	Brokers() []int
+	// Leader waits until all nodes are in sync, and returns the leader of a topic with one partition.
+	Leader(ctx context.Context, topic string) (node, epoch int, err error)
+	// End sends SIGTERM or SIGKILL, and waits until the node has exited.
+	End(ctx context.Context, node int, sig syscall.Signal) error
+	// Restart starts a node again after End.
+	Restart(node int) error
+}
+
+// kafkaFaultReplicas are the broker ids of a topic's replicas. Faults hit the first, which leads, or the next. They
+// spare broker 1, because it is also the controller, which has machines of its own in production.
+var kafkaFaultReplicas = []int32{2, 3, 1}
+
+func (h *host) cluster() faultCluster {
+	if k, ok := h.jvm.(*jvmpeer.Kafka); ok {
+		return k
+	}
+	return mortardCluster{h.mortard}
+}
+
+// faultDiskMiB returns the size of a node's disk. It grows with the turns, of which it holds two, and their journal.
+func (v *VersusConfig) faultDiskMiB() int {
+	turnMiB := int(v.Duration.Seconds() * highStallRate / 1024)
+	return cmp.Or(v.testDiskMiB, 1024+4*turnMiB)
+}
+
+// mountDisks puts the data directory of each node on a disk that can be stalled.
+func (h *host) mountDisks(ctx context.Context, key hostKey, mib int) error {
+	for node := range key.nodes {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		dir := nodeDataDir(h.dir, node)
+		if key.broker == kafkaSystem {
+			dir = jvmpeer.KafkaDataDir(h.dir, node)
+		}
+		disk, err := stalldisk.Mount(dir, mib)
+		if err != nil {
+			return err
+		}
+		h.disks = append(h.disks, disk)
+	}
+	return nil
+}
+
+// nodeDataDir returns the data directory of a mortard node below a runner's directory.
+func nodeDataDir(dir string, node int) string {
+	return filepath.Join(dir, dataDirName, fmt.Sprint(node))
+}
+
+// mortardCluster implements faultCluster.
+type mortardCluster struct{ server *mortardServer }
+
+func (c mortardCluster) Brokers() (pids []int) {
+	for _, n := range c.server.byID {
+		pids = append(pids, n.Daemon().PID())
+	}
+	return pids
+}
+
+func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
+	defer cancel()
+	leadsInEpoch := func(ok bool, state string) bool {
+		_, err := fmt.Sscanf(state, "leader of epoch %d", &epoch)
+		return ok && err == nil
+	}
+	err = await.Poll(ctx, "one node leads and the others follow", func() (err error) {
+		node, err = c.server.byID.Leader(ctx)
+		if err != nil {
+			return err
+		}
+		for id, n := range c.server.byID {
+			role := harness.Follows
+			if id == node {
+				role = leadsInEpoch
+			}
+			if err := n.Probe(role); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return node, epoch, err
+}
+
+func (c mortardCluster) End(_ context.Context, node int, sig syscall.Signal) error {
+	d := c.server.byID[node].Daemon()
+	if sig == syscall.SIGTERM {
+		return d.Stop(harness.DefaultStopTimeout)
+	}
+	d.Kill()
+	return d.Crashed()
+}
+
+func (c mortardCluster) Restart(node int) error {
+	n := c.server.byID[node]
+	position := slices.Index(c.server.nodes, n.Daemon())
+	err := n.Launch()
+	c.server.nodes[position] = n.Daemon()
+	return err
+}
