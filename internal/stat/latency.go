@@ -125,6 +125,8 @@ type ShardLatency struct {
 	id        int
 	slowAfter time.Duration
 	slow      chan<- SlowCommit
+	// slowFlushEndedAt is the end of the last flush that CheckFlush reported.
+	slowFlushEndedAt atomic.Int64
 
 	mu        sync.Mutex
 	followers map[string]*Histogram
@@ -158,6 +160,21 @@ func (s *ShardLatency) Check(c *SlowCommit) {
 	case s.slow <- *c:
 	default:
 	}
+}
+
+// CheckFlush reports the flush of a round that no publish waited for, if it is slow. It skips a round that queued
+// behind the last one reported, because a leader seals hundreds of them during a single stall.
+func (s *ShardLatency) CheckFlush(sealedAt, flushedAt time.Duration) {
+	took := flushedAt - sealedAt
+	if took <= s.slowAfter {
+		return
+	}
+	// The last end is in the future if it came from the clock of an earlier engine.
+	if last := time.Duration(s.slowFlushEndedAt.Load()); sealedAt < last && last <= flushedAt {
+		return
+	}
+	s.slowFlushEndedAt.Store(int64(flushedAt))
+	s.Check(&SlowCommit{Took: took, Stages: [Stages]time.Duration{StageFlush: took}})
 }
 
 // Follower returns the histogram of a follower's acknowledgement times, created on first use.

@@ -56,6 +56,21 @@ func TestLatency_CountsSlowCommitsThatNobodyReads(t *testing.T) {
 	}
 }
 
+func TestLatency_CountsTheRoundsBehindAStallAsOneSlowFlush(t *testing.T) {
+	s := NewLatency(100 * ms).Shard(0)
+	// The third stall is on the clock of a new engine.
+	for _, began := range []time.Duration{time.Hour, time.Hour + time.Second, time.Second} {
+		s.CheckFlush(began-ms, began)
+		s.CheckFlush(began, began+500*ms)
+		for sealedAt := began + ms; sealedAt < began+500*ms; sealedAt += ms {
+			s.CheckFlush(sealedAt, began+502*ms)
+		}
+	}
+	if got := s.Slow[StageFlush].Load(); got != 3 {
+		t.Errorf("three stalls count as %d slow flushes", got)
+	}
+}
+
 func TestDistribution_QuantilesAreWithinAQuarter(t *testing.T) {
 	for d := Bound(0); d <= Bound(Buckets-1); d += d / 100 {
 		var h Histogram

@@ -20,6 +20,7 @@ import (
 const (
 	sickNode = 2
 
+	flushCount   = "mortarmq_journal_flush_seconds_count"
 	stallCount   = "mortarmq_journal_stalls_total"
 	stalledTime  = "mortarmq_journal_stalled_seconds_total"
 	currentStall = "mortarmq_journal_current_stall_seconds"
@@ -28,22 +29,30 @@ const (
 // leaderByRole has the node that must lead for sickNode to have each role.
 var leaderByRole = map[string]int{"leader": sickNode, "follower": 0}
 
-// startWithSickDisk starts three nodes with one shard. The test can stop the disk of sickNode.
+// startWithSickDisk starts three nodes with one shard, and returns the disk of sickNode. Each node has its own disk in
+// memory, so that none stalls with the host's.
 func startWithSickDisk(t *testing.T, leader int) (*site.Fixture, *sickdisk.Disk) {
 	if err := sickdisk.Supported(); err != nil {
 		t.Skip(err)
 	}
-	disk, err := sickdisk.New(1 << 30)
-	harness.Check(t, err)
-	t.Cleanup(func() { harness.Check(t, disk.Close()) })
-	f := site.Prepare(t, site.Options{Nodes: 3, Config: site.Config{"shards": 1}})
-	harness.Check(t, os.Symlink(disk.Dir(), f.Nodes[sickNode].DataDir))
+	var disks [3]*sickdisk.Disk
+	for id := range disks {
+		disk, err := sickdisk.New(1 << 30)
+		harness.Check(t, err)
+		t.Cleanup(func() { harness.Check(t, disk.Close()) })
+		disks[id] = disk
+	}
+	f := site.Prepare(t, site.Options{Nodes: len(disks), Config: site.Config{"shards": 1}})
+	for id, disk := range disks {
+		harness.Check(t, os.Symlink(disk.Dir(), f.Nodes[id].DataDir))
+	}
 	f.Start().AwaitFeatures()
-	t.Cleanup(func() { harness.Check(t, disk.Heal()) })
+	t.Cleanup(func() { harness.Check(t, disks[sickNode].Heal()) })
 	if f.Leader() != leader {
 		f.Transfer(leader)
 	}
-	return f, disk
+	f.AwaitHealthy()
+	return f, disks[sickNode]
 }
 
 // warningOf returns the summary of the warning about a node's disk, or "".
@@ -70,6 +79,9 @@ func testStoppedDevice(t *testing.T, leader int) {
 	f, disk := startWithSickDisk(t, leader)
 	sick := f.Node(sickNode)
 	publish(t, site.Dial(t, f.Addrs()), "orders", 100, 50*time.Millisecond)
+	// A former leader reopens its data, and writes no rounds meanwhile.
+	flushed := f.Metrics(sickNode).Sum(flushCount)
+	await.True(t, "the node writes rounds", func() bool { return f.Metrics(sickNode).Sum(flushCount) > flushed+5 })
 	harness.Check(t, disk.Hang())
 
 	await.True(t, "the metrics show the write in progress", func() bool {
@@ -133,7 +145,29 @@ func TestSoakDiskStalls_NameOnlyTheSickNode(t *testing.T) {
 			if len(r.Warnings) != 1 || !strings.Contains(r.warningOf(sickNode), "stalling disk") {
 				t.Errorf("the warnings are %+v", r.Warnings)
 			}
+			if r.Publish.Count == 0 || r.Publish.P99Ms > 75 {
+				t.Errorf("the stalls are not hidden: %+v", r.Publish)
+			}
 		})
+	}
+}
+
+func TestSoakDiskStalls_DoNotGetTheBlameForAPause(t *testing.T) {
+	testsize.Soak(t)
+	f, disk := startWithSickDisk(t, sickNode)
+	publishSteadily(t, f)
+	interruptEverySecond(t, disk.Hang, disk.Heal)
+	paused := make(chan error, 1)
+	time.AfterFunc(3500*time.Millisecond, func() {
+		err := f.Node(sickNode).Signal(syscall.SIGSTOP)
+		time.Sleep(400 * time.Millisecond)
+		paused <- errors.Join(err, f.Node(sickNode).Signal(syscall.SIGCONT))
+	})
+	r := measure(t, "--admin", f.AdminAddrs())
+	harness.Check(t, <-paused)
+	t.Log(r.text)
+	if r.Cause != "cpu" || r.warningOf(sickNode) == "" {
+		t.Errorf("got %s: %s, with the warnings %+v", r.Cause, r.Summary, r.Warnings)
 	}
 }
 

@@ -20,10 +20,13 @@ func TestMain(m *testing.M) { site.Main(m) }
 type report struct {
 	Cause, Summary    string
 	NodeID            *int `json:"node_id"`
-	Publish, Delivery struct{ Count int }
-	Nodes             []struct{ Leader bool }
-	Topics            []struct{ Name string }
-	Missing           []struct {
+	Publish, Delivery struct {
+		Count int
+		P99Ms float64 `json:"p99_ms"`
+	}
+	Nodes   []struct{ Leader bool }
+	Topics  []struct{ Name string }
+	Missing []struct {
 		NodeID int `json:"node_id"`
 	}
 	Warnings []struct {

@@ -88,9 +88,9 @@ func (r *replication) exposeProgress() {
 	writingSince := time.Duration(0)
 	if f := &r.shard.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
 		writingSince = r.shard.journal.WritingSince()
-		// A queued round starts its write later than it was sealed, so the statistics use the start of the write.
-		r.shard.publishTimer.stats.Flushing.Store(int64(writingSince))
 	}
+	// The statistics follow the journal, because a write can begin after its round is sealed, or outlast its truncation.
+	r.shard.publishTimer.stats.Flushing.Store(int64(r.shard.journal.WritingSince()))
 	gathered, _ := r.shard.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()

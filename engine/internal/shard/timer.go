@@ -124,8 +124,7 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 	t.stats.Stages[stat.StageFlush].Add(r.flushDuration, r.publishCount)
 	// If no publish waits for the round, onResponded will not see it, so a slow flush is reported here.
 	if r.waitingCount() == 0 {
-		t.stats.Check(&stat.SlowCommit{Took: r.flushDuration,
-			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushDuration}})
+		t.stats.CheckFlush(r.sealedAt, now)
 	}
 }
 
