@@ -75,6 +75,9 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 	}
 	for _, n := range s.AllNodes() {
 		n.LogPath = n.DataDir + ".log" // also if the data moves to a disk that will fail
+		if p.runsOlderBroker(n.ID) {
+			n.Binary = programs.olderBroker(p.mixedWith)
+		}
 		if p.racks {
 			n.Config["rack"] = rackOf(n.ID)
 		}

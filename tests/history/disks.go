@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
@@ -21,7 +23,13 @@ const (
 )
 
 // disks has a disk for each node that a disk fault may hit. Which node it does hit depends on the elections.
-type disks map[*node]*sickdisk.Disk
+type disks map[*node]*disk
+
+type disk struct {
+	*sickdisk.Disk
+	// failing is held during a fault, because Heal would end any other fault too.
+	failing sync.Mutex
+}
 
 func (p *Plan) diskSteps() []*step {
 	return filter(p.steps, func(s *step) bool { return s.fault.disk })
@@ -39,16 +47,16 @@ func (p *Plan) dropUnsupportedFaults() {
 // mountDisks also points the nodes' data directories at the disks.
 func mountDisks(s *site.Site, p *Plan) (disks, error) {
 	mounted := disks{}
-	for _, step := range p.diskSteps() {
-		for _, n := range s.Groups[step.replicaGroup].Nodes {
-			if mounted[n] != nil {
-				continue
-			}
+	for i, g := range s.Groups {
+		if !p.stalls && !slices.ContainsFunc(p.diskSteps(), func(s *step) bool { return s.replicaGroup == i }) {
+			continue
+		}
+		for _, n := range g.Nodes {
 			d, err := sickdisk.New(diskBytes)
 			if err != nil {
 				return nil, errors.Join(err, mounted.close())
 			}
-			mounted[n], n.DataDir = d, filepath.Join(d.Dir(), n.Name)
+			mounted[n], n.DataDir = &disk{Disk: d}, filepath.Join(d.Dir(), n.Name)
 		}
 	}
 	return mounted, nil
@@ -149,11 +157,13 @@ func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector,
 
 // inject keeps the failure up beyond hold until it has hit, since clients may still be backing off from the last fault.
 func (f diskFailure) inject(
-	ctx context.Context, n *node, d *sickdisk.Disk, severe bool, hold func(hit func() bool),
+	ctx context.Context, n *node, d *disk, severe bool, hold func(hit func() bool),
 ) (hits int64, err error) {
+	d.failing.Lock()
+	defer d.failing.Unlock()
 	defer func() { err = errors.Join(err, d.Heal()) }()
 	before, err := d.Stats()
-	if err = errors.Join(err, f.begin(d, severe)); err != nil {
+	if err = errors.Join(err, f.begin(d.Disk, severe)); err != nil {
 		return 0, err
 	}
 	hit := func() bool {

@@ -47,6 +47,15 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	if !slices.Contains(events, secondaryJobs) {
 		plan.dropKafkaHome()
 	}
+	if slices.Contains(events, leaderStalls) && *commit == "" {
+		plan.AddStalls()
+	}
+	if slices.Contains(events, olderNodes) && *commit == "" {
+		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", lastBlockingRelease); err != nil {
+			t.Skipf("release %s is not in this tree's git history", lastBlockingRelease)
+		}
+		plan.MixWith(lastBlockingRelease)
+	}
 	plan.require(when(*commit == "", events))
 	r, err := programs.Run(t.Context(), plan, 0)
 	if err != nil {

@@ -57,6 +57,10 @@ type Plan struct {
 	floods bool
 	// queuesJobs is set if a second topic has ids, cancellations and limits; see jobqueue.go.
 	queuesJobs bool
+	// stalls is set if disks stall throughout the steps; see stalls.go.
+	stalls bool
+	// mixedWith is the commit whose broker some nodes run, if any; see mixed.go.
+	mixedWith string
 	// racks is set if each node has a rack; see racks.go.
 	racks bool
 	// kafkaHome is set if Kafka clients use a spread topic; see kafkahome.go.
@@ -377,6 +381,11 @@ func (p *Plan) String() string {
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
 	if p.production {
 		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
+	}
+	for id := range p.nodes {
+		if p.runsOlderBroker(id) {
+			fmt.Fprintf(&b, "node %d runs %s\n", id, p.mixedWith)
+		}
 	}
 	if p.floods {
 		fmt.Fprintln(&b, "a flood of another topic")

@@ -127,15 +127,12 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 		return "", err
 	}
 	hash = strings.TrimSpace(hash)
-	tree, archive := filepath.Join(cache, "mortarmq-history", hash), filepath.Join(p.dir, "tree.tar")
+	tree := filepath.Join(cache, "mortarmq-history", hash)
 	driver := filepath.Join(tree, goDriverPackage)
 	if err := os.MkdirAll(tree, 0o750); err != nil {
 		return "", err
 	}
-	if _, err := output(ctx, p.root, "git", "archive", "-o", archive, hash); err != nil {
-		return "", err
-	}
-	if _, err := output(ctx, tree, "tar", "-xf", archive); err != nil {
+	if err := p.extract(ctx, hash, tree); err != nil {
 		return "", err
 	}
 	err = errors.Join(os.RemoveAll(driver), os.CopyFS(driver, os.DirFS(filepath.Join(p.root, goDriverPackage))))
@@ -146,6 +143,16 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 		err = errors.Join(err, os.Remove(filepath.Join(driver, file)))
 	}
 	return tree, err
+}
+
+// extract writes the files of a commit to the directory tree.
+func (p *Programs) extract(ctx context.Context, commit, tree string) error {
+	archive := filepath.Join(p.dir, "tree.tar")
+	if _, err := output(ctx, p.root, "git", "archive", "-o", archive, "--end-of-options", commit); err != nil {
+		return err
+	}
+	_, err := output(ctx, tree, "tar", "-xf", archive)
+	return err
 }
 
 // Close removes what Build made, except the cached tree of a commit.

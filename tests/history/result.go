@@ -50,6 +50,11 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 			return nil, err
 		}
 	}
+	if plan.mixedWith != "" {
+		if err := p.buildOlderBroker(ctx, plan.mixedWith); err != nil {
+			return nil, err
+		}
+	}
 	dir, err := os.MkdirTemp("", fmt.Sprintf("mortarmq-history-%d-", plan.Seed))
 	if err != nil {
 		return nil, err
@@ -121,7 +126,8 @@ func (r *Result) describeFailure(b *strings.Builder) {
 			fmt.Fprintf(b, "- %s\n", v)
 		}
 	}
-	fmt.Fprintf(b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --repeat 5%s%s%s %d",
+	fmt.Fprintf(b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --repeat 5%s%s%s%s%s %d",
 		counts, r.Dir, when(r.Plan.Basic, " --basic"), when(r.Plan.droppedHostFaults, " --no-host-faults"),
+		when(r.Plan.stalls, " --stalls"), when(r.Plan.mixedWith != "", " --mix-with "+r.Plan.mixedWith),
 		when(r.commit != "", " --commit "+r.commit), r.Plan.Seed)
 }

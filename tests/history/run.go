@@ -214,6 +214,13 @@ func (r *run) setUp(ctx context.Context) error {
 	if err := r.site.start(ctx); err != nil {
 		return err
 	}
+	if r.plan.mixedWith != "" {
+		older := r.site.programs.olderBroker(r.plan.mixedWith)
+		r.count(olderNodes, len(filter(r.site.AllNodes(), func(n *node) bool { return n.Binary == older })))
+		if err := r.site.leadWithNewBroker(ctx); err != nil {
+			return err
+		}
+	}
 	if r.plan.kafkaHome != nil {
 		if err := r.site.formKafkaCluster(ctx); err != nil {
 			return err

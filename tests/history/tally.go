@@ -51,6 +51,12 @@ const (
 	slowReplaced    event = "slow leaders replaced"
 	hungReplaced    event = "hung leaders replaced"
 
+	leaderStalls      event = "short stalls that kept the leader"
+	followerStalls    event = "short stalls of a follower"
+	confirmedInAStall event = "publishes confirmed within a leader's stall"
+	killedInAStall    event = "nodes killed in a stall"
+	olderNodes        event = "nodes with an older broker"
+
 	pipelined event = "pipelined Produce requests"
 	wideJobs  event = "jobs of Run with a wide window"
 	offloaded event = "messages read from a follower"

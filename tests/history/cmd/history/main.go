@@ -27,7 +27,8 @@ const maxSeeds = 1_000_000
 type options struct {
 	seeds            []uint64
 	repeat, parallel int
-	commit           string
+	commit, mixWith  string
+	stalls           bool
 	basic, plans     bool
 	noHostFaults     bool
 	patience         time.Duration
@@ -42,6 +43,8 @@ func main() {
 	flag.StringVar(&o.commit, "commit", "", "test the programs and clients of this commit instead of the working tree")
 	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
 	flag.BoolVar(&o.noHostFaults, "no-host-faults", false, "leave out wrong clocks, stalled logs and handshake storms")
+	flag.BoolVar(&o.stalls, "stalls", false, "stall disks throughout each run, and kill nodes during a stall")
+	flag.StringVar(&o.mixWith, "mix-with", "", "run the broker of this commit on one or two nodes of each cluster")
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
 	flag.Parse()
@@ -75,6 +78,12 @@ func usage(format string, args ...any) {
 func (o *options) adjust(p *history.Plan) *history.Plan {
 	if o.noHostFaults {
 		p.DropHostFaults()
+	}
+	if o.stalls {
+		p.AddStalls()
+	}
+	if o.mixWith != "" {
+		p.MixWith(o.mixWith)
 	}
 	return p
 }
