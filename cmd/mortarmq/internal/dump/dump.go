@@ -235,8 +235,9 @@ func (d *dumper) finding(f wal.Finding) error {
 }
 
 func (d *dumper) damage(f *wal.Damage) error {
-	// A stamp is empty if the disk was full.
-	if (d.walked && errors.Is(f.Err, wal.ErrUnknownFormat)) || volume.IsStamp(filepath.Base(d.path)) {
+	// A stamp is empty if the disk was full. So is the lock file, which is never flushed, also after a power cut.
+	name := filepath.Base(d.path)
+	if (d.walked && (errors.Is(f.Err, wal.ErrUnknownFormat) || name == lockName)) || volume.IsStamp(name) {
 		d.unrelated = true
 		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
 	}

@@ -33,3 +33,11 @@ func TestDump_UnfinishedTemporaryFilesAreNotDamage(t *testing.T) {
 		t.Errorf("an empty index under its final name passes: %+v", r)
 	}
 }
+
+func TestDump_AnEmptyLockFileIsNotDamage(t *testing.T) {
+	dir := dataDir(t)
+	if err := os.WriteFile(filepath.Join(dir, lockName), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mortarmq(t, "dump", "--check", dir).want(t, exit.OK, "")
+}
