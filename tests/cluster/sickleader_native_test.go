@@ -11,9 +11,11 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// The event loop usually makes the write that hangs, so neither it nor the shard can respond.
-func TestHungLeader_ANativePublishEnds(t *testing.T) {
+// With a follower down, the publish needs the hung disk, and no other node can take over.
+func TestHungLeader_ANativePublishFailsWithoutASecondDisk(t *testing.T) {
 	s := startSickLeader(t, shortLease(site.Config{}))
+	absent := others(s.leader)[0]
+	s.Kill(absent)
 	conn, err := harness.Dial(s.Node(s.leader).ClientAddr, "")
 	harness.Check(t, err)
 	defer conn.Close()
@@ -24,6 +26,10 @@ func TestHungLeader_ANativePublishEnds(t *testing.T) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal("it waited for the hung disk")
 	}
+	if err == nil {
+		t.Fatal("it was confirmed with one flush")
+	}
+	s.Launch(absent)
 	s.Leader(others(s.leader)...)
 	harness.Check(t, s.disk.Heal())
 	s.AwaitHealthy() // the old leader survives its late response

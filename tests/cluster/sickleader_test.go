@@ -201,7 +201,7 @@ func waitingRequests() []waitingRequest {
 	}
 }
 
-// The first request's goroutine usually makes the write that hangs. The disk stays hung until every request has ended.
+// The first request causes the write that hangs. The disk stays hung until every request has ended.
 func TestHungLeader_EveryKafkaRequestEnds(t *testing.T) {
 	t.Parallel()
 	for first, r := range waitingRequests()[:2] {
