@@ -117,12 +117,12 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 
 // handOverIfUnfit makes an unfit leader nominate a successor, and drain and resign once that node has confirmed that
 // it can campaign. An operator's nomination takes precedence.
-func (n *Node) handOverIfUnfit() {
+func (f *fitness) handOverIfUnfit(n *Node) {
 	nominee := &n.leadership.nominee
 	candidates := successorChooser{peers: n.peers, cfg: &n.cfg, now: n.now, followerProgressKnown: n.leadership.openingRoundsApplied,
-		leaderUnfitness: n.fitness.unfitReasons}
-	if nominee.nomineeID == 0 && n.fitness.handoverDue(n.now) {
-		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
+		leaderUnfitness: f.unfitReasons}
+	if nominee.nomineeID == 0 && f.handoverDue(n.now) {
+		if to := candidates.choose(f.failedNominee); to != 0 {
 			*nominee = chosenSuccessor{nomineeID: to, nominatedAt: n.now, byUnfitLeader: true}
 			n.sendHeartbeats()
 		}
@@ -135,25 +135,25 @@ func (n *Node) handOverIfUnfit() {
 	case n.Draining():
 		// Clients are already moving to the nominee, so the handover continues even if its cause has ended.
 		if n.now >= nominee.drainDeadline && !mutant.Is("drain-never-ends") {
-			n.resignBecauseUnfit()
+			f.resignBecauseUnfit(n)
 		}
-	case n.fitness.unfitReasons == 0 || !candidates.canTakeOver(p):
+	case f.unfitReasons == 0 || !candidates.canTakeOver(p):
 		*nominee = chosenSuccessor{}
 	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.nominatedAt && !nominee.declined:
-		n.beginDrain()
+		f.beginDrain(n)
 	case n.now-nominee.nominatedAt > n.cfg.Lease:
-		n.fitness.failedNominee, *nominee = p.id, chosenSuccessor{}
+		f.failedNominee, *nominee = p.id, chosenSuccessor{}
 	}
 }
 
 // beginDrain commits an unfit leader to its nominee. With a stalled loop it cannot drain, so it resigns at once.
-func (n *Node) beginDrain() {
+func (f *fitness) beginDrain(n *Node) {
 	nominee := &n.leadership.nominee
-	nominee.drainDeadline, nominee.leaderUnfitness = n.now+maxDrainTime, n.fitness.unfitReasons
+	nominee.drainDeadline, nominee.leaderUnfitness = n.now+maxDrainTime, f.unfitReasons
 	n.emitEvent(EventUnfit, nominee.nomineeID, 0)
-	n.fitness.noteHandover(n.now)
-	if !n.leadership.serving || n.fitness.unfitReasons&StalledLoop != 0 || mutant.Is("handover-skips-drain") {
-		n.resignBecauseUnfit()
+	f.noteHandover(n.now)
+	if !n.leadership.serving || f.unfitReasons&StalledLoop != 0 || mutant.Is("handover-skips-drain") {
+		f.resignBecauseUnfit(n)
 		return
 	}
 	n.emit(Drain{Successor: nominee.nomineeID})
@@ -166,13 +166,13 @@ func (n *Node) Draining() bool { return n.role == leader && n.leadership.nominee
 // every round. The host repeats the call while Draining is true.
 func (n *Node) Drained(now time.Duration) {
 	if flushed, _ := n.NomineeReady(now); flushed && n.Draining() {
-		n.resignBecauseUnfit()
+		n.fitness.resignBecauseUnfit(n)
 	}
 	n.maybeHandOverAndEmitState()
 }
 
 // resignBecauseUnfit steps down in favor of the nominee.
-func (n *Node) resignBecauseUnfit() {
+func (f *fitness) resignBecauseUnfit(n *Node) {
 	nominee := n.leadership.nominee
 	n.sawUnplannedResignation, n.resignationAt = true, n.now
 	n.stepDown(false)

@@ -303,8 +303,8 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	}
 	s.progress(1, 1)
 	s.do(func(now time.Duration) { s.n.Opened(now, s.n.persistentState.Promised) })
-	if !s.n.Serving(s.now) || s.n.reportedQuorumState.State != Healthy {
-		t.Errorf("%+v", s.n.reportedQuorumState)
+	if !s.n.Serving(s.now) || s.n.quorumReporter.reported.State != Healthy {
+		t.Errorf("%+v", s.n.quorumReporter.reported)
 	}
 	s.advanceTime(time.Minute)
 	if !s.n.Serving(s.now) {

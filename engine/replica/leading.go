@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Progress is a log's report to the Node. The log's goroutine fills it in with Log.Progress after each change. A newer
@@ -468,13 +467,13 @@ func (n *Node) maybeHandOverAndEmitState() {
 		n.handOverIfFull()
 	}
 	if n.role == leader {
-		n.handOverIfUnfit()
+		n.fitness.handOverIfUnfit(n)
 	}
 	if n.role == leader {
 		n.updateServing()
 		n.updateQuorumSpace()
 	}
-	n.updateQuorumState()
+	n.quorumReporter.update(n)
 }
 
 // updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new,
@@ -551,57 +550,4 @@ func (p *peerState) exceedsLagLimits(now time.Duration, cfg *Config) bool {
 		}
 	}
 	return false
-}
-
-// updateQuorumState emits SetQuorum and its events when the quorum state changes.
-func (n *Node) updateQuorumState() {
-	q := SetQuorum{State: Healthy}
-	switch {
-	case n.role == leader && !n.leadership.readOnly:
-		for i := range n.peers {
-			p := &n.peers[i]
-			lags := p.exceedsLagLimits(n.now, &n.cfg)
-			if lags != p.lagging {
-				p.lagging = lags
-				if lags {
-					n.emitEvent(EventFollowerLag, p.id, protocol.CodeFollowerLag)
-				} else {
-					n.emitEvent(EventFollowerOK, p.id, 0)
-				}
-			}
-			if lags {
-				q.State = Soft
-			}
-		}
-	case n.role != follower || n.leader == 0:
-		q = SetQuorum{State: ReadOnly, Code: n.readOnlyCode()}
-	}
-	if n.quorumStateReported && q == n.reportedQuorumState {
-		return
-	}
-	was := n.reportedQuorumState.State
-	n.quorumStateReported, n.reportedQuorumState = true, q
-	n.emit(q)
-	switch {
-	case n.role != leader:
-	case q.State == ReadOnly && was == ReadOnly: // a new leader that doesn't serve yet
-	case q.State == ReadOnly:
-		n.emitEvent(EventQuorumLost, 0, q.Code)
-	case was == ReadOnly:
-		n.emitEvent(EventQuorumRecovered, 0, protocol.CodeQuorumRecovered)
-	}
-}
-
-// readOnlyCode returns the error code for refused writes. It is CodeInSyncReplicasNotEnough if this node leads and has
-// heard from no follower for HardGap, and otherwise CodeReadOnlyDegraded.
-func (n *Node) readOnlyCode() protocol.ErrorCode {
-	for i := range n.peers {
-		if n.now-n.peers[i].lastHeardAt <= n.cfg.HardGap {
-			return protocol.CodeReadOnlyDegraded
-		}
-	}
-	if n.role != leader {
-		return protocol.CodeReadOnlyDegraded
-	}
-	return protocol.CodeInSyncReplicasNotEnough
 }

@@ -110,8 +110,7 @@ type Node struct {
 
 	nomination Nomination
 
-	quorumStateReported bool
-	reportedQuorumState SetQuorum
+	quorumReporter quorumReporter
 }
 
 // peerState is what this node knows of another one.
@@ -543,20 +542,20 @@ func (n *Node) Needed() bool {
 // caught up. It returns false if this node does not lead.
 func (n *Node) Backed(id NodeID) bool { return n.role == leader && n.peersInSync(n.peer(id)) }
 
-// peersInSync reports whether peerInSync holds for every peer. The peer in the parameter except, which may be nil, is
+// peersInSync reports whether isInSync holds for every peer. The peer in the parameter except, which may be nil, is
 // not checked.
 func (n *Node) peersInSync(except *peerState) bool {
 	for i := range n.peers {
-		if p := &n.peers[i]; p != except && !n.peerInSync(p) {
+		if p := &n.peers[i]; p != except && !p.isInSync(n.now, &n.cfg) {
 			return false
 		}
 	}
 	return true
 }
 
-// peerInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
-func (n *Node) peerInSync(p *peerState) bool {
-	return p.standing == Voter && p.keepsUp(n.now, &n.cfg) &&
+// isInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
+func (p *peerState) isInSync(now time.Duration, cfg *Config) bool {
+	return p.standing == Voter && p.keepsUp(now, cfg) &&
 		!slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
 }
 

@@ -585,7 +585,7 @@ func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 			}
 		}
 	}
-	state := func() SetQuorum { return s.n.reportedQuorumState }
+	state := func() SetQuorum { return s.n.quorumReporter.reported }
 	peers := func(flushed2, flushed3 Index, lag3 uint64) []PeerProgress {
 		return []PeerProgress{{Node: 2, Flushed: flushed2}, {Node: 3, Flushed: flushed3, LagBytes: lag3}}
 	}

@@ -79,7 +79,7 @@ func (w *world) healthy() (string, bool) {
 	if lead == nil {
 		return "nobody serves", false
 	}
-	if lead.node.reportedQuorumState.State != Healthy {
+	if lead.node.quorumReporter.reported.State != Healthy {
 		return "the quorum state is not healthy", false
 	}
 	for k := range w.committed {

@@ -131,7 +131,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	lacking, pending := false, false
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.peerInSync(p) && !p.diskSpace.Full && p.unfitReasons&^WrongClock == 0:
+		case p.isInSync(n.now, &n.cfg) && !p.diskSpace.Full && p.unfitReasons&^WrongClock == 0:
 			// A wrong clock is better than damaged files.
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet

@@ -71,7 +71,7 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfitReasons)
 	case p.diskSpace.Full:
 		return false, ErrNomineeFull
-	case !n.peerInSync(p) || p.unflushedBytes() > MaxTransferLag:
+	case !p.isInSync(n.now, &n.cfg) || p.unflushedBytes() > MaxTransferLag:
 		return false, ErrNomineeBehind
 	case n.leadership.nominee.declined:
 		return false, ErrNomineeDeclines
