@@ -181,6 +181,11 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 	if err == nil && flags&InPlace != 0 {
 		_ = nocow.Set(fd) // best effort; the broker checks its files at every start and warns
 	}
+	if err == nil {
+		// Updating the access time can wait for a stopped device, even when an event loop sends cached data. Only the
+		// file's owner may turn that off.
+		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_NOATIME)
+	}
 	if err != nil || flags&Direct == 0 {
 		return fd, false, err
 	}

@@ -518,6 +518,22 @@ func TestRing_WaitWithZeroTimeoutSubmits(t *testing.T) {
 	})
 }
 
+func TestRing_ReadsLeaveTheAccessTime(t *testing.T) {
+	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
+		fd, _ := openFile(t, r, Create)
+		buf := slab(t, testPool(t), BlockSize).Bytes()[:BlockSize]
+		must(t, r, &Op{Kind: Write, FD: fd, Buf: buf})
+		if err := unix.Futimes(fd, []unix.Timeval{{Sec: 1}, {Sec: 2}}); err != nil {
+			t.Fatal(err)
+		}
+		must(t, r, &Op{Kind: Read, FD: fd, Buf: buf})
+		var st unix.Stat_t
+		if err := unix.Fstat(fd, &st); err != nil || st.Atim.Sec != 1 {
+			t.Errorf("the access time is %d, want 1; error: %v", st.Atim.Sec, err)
+		}
+	})
+}
+
 func TestRing_SleepEndsAtACompletionWithoutRunningIt(t *testing.T) {
 	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
 		fd, _ := openFile(t, r, Create)
