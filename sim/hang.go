@@ -59,13 +59,8 @@ func (g *journalHang) isActive() bool { return !g.ended && g.h.life == g.life }
 
 // block holds the operations that f matches until the hang ends.
 func (g *journalHang) block(f simdisk.Fault) {
-	f.Hang, f.Hit = true, g.s.hit(hangingJournal)
-	free := g.h.disk.Inject(f)
-	g.h.hangs = append(g.h.hangs, free)
-	g.s.w.after(g.length, func() {
-		free()
-		g.h.wake()
-	})
+	f.Hit = g.s.hit(hangingJournal)
+	g.h.hangFor(g.length, f)
 }
 
 func journalDir(log int) string { return path.Join(shardDir(log), "journal", strconv.Itoa(log)) }

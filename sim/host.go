@@ -415,6 +415,17 @@ func (h *host) step() {
 	h.w.fail("node %d never becomes idle", h.id)
 }
 
+// hangFor holds the disk operations that f matches until d has passed.
+func (h *host) hangFor(d time.Duration, f simdisk.Fault) {
+	f.Hang = true
+	free := h.disk.Inject(f)
+	h.hangs = append(h.hangs, free)
+	h.w.after(d, func() {
+		free()
+		h.wake()
+	})
+}
+
 // unhang has the disk answer whatever it was asked. A process that needs the answer sooner than it comes stands still from now on.
 func (h *host) unhang() {
 	for _, free := range h.hangs {

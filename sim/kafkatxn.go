@@ -256,23 +256,25 @@ func (l *kafkaLoad) purge() {
 	})
 }
 
-// stallFirstJournal keeps the leader's journal 0 busy with a write that hangs, so that what is decided a millisecond
-// later is never sent. The other journals continue until the node loses power.
+// stallFirstJournal hangs a write to journal 0 on the leader and a follower. That round is neither flushed nor
+// committed, so what is decided a millisecond later is never sent. The other journals continue until the leader loses
+// power.
 func (l *kafkaLoad) stallFirstJournal() {
 	h := l.s.serving()
 	if h == nil || l.s.quiet || !l.s.allUp() {
 		return
 	}
-	free := h.disk.Inject(simdisk.Fault{Kind: ring.WriteSync, Path: "/data/journal/0/*", Hang: true})
-	h.hangs = append(h.hangs, free)
+	const stall = 5 * time.Millisecond
 	l.appendPlain(place{topic: l.kept, partition: uint16((l.w.logs - int(l.kept)%l.w.logs) % l.w.logs % partitions)})
 	life := h.life
-	l.w.after(5*time.Millisecond, func() {
+	l.w.after(stall, func() {
 		if h.life == life && !l.s.quiet {
 			l.s.powerCut(h)
 		}
-		free()
 	})
+	for _, stalled := range []*host{h, l.w.hosts[h.id%3]} {
+		stalled.hangFor(stall, simdisk.Fault{Kind: ring.WriteSync, Path: "/data/journal/0/*"})
+	}
 }
 
 // strike may cut a node's power within the time that a round or two take.
