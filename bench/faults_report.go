@@ -11,7 +11,8 @@ import (
 
 const (
 	faultNote = "The baseline is the p99 of adjacent turns without faults, and the ratio is the p99 divided by it.\n" +
-		"Stalls of 150 ms come every second, and those of 15 ms every 200 ms. The other rows have 500 messages/s.\n"
+		"Stalls of 150 ms come every second, and those of 15 ms every 200 ms. The other rows have 500 messages/s.\n" +
+		"Longest is the longest wait of any message. A p99 needs 1,000 messages.\n"
 	// p99Messages leave 10 samples beyond the p99.
 	p99Messages = 1000
 )
