@@ -177,6 +177,8 @@ type NodeStatus struct {
 	// Stalled is set if a disk flush or the reopening of the engine has taken too long. The node then does not lead,
 	// and acknowledges nothing.
 	Stalled bool
+	// ReopenAwaitsWrite is set with Stalled if the reopening waits for a write of the previous engine.
+	ReopenAwaitsWrite bool
 	// Behind is set if this follower lacks rounds that were committed before it started, or lacks rounds that the
 	// leader no longer has in memory. It can still vote. Behind is also set after several missed heartbeats, until
 	// later heartbeats show that the follower is up to date.
@@ -391,6 +393,9 @@ func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
 				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
+			if n.reopener.awaitsWrite() {
+				logDiskStalled(n.log)
+			}
 			n.stateMachine.DiskStalled(n.now(), true)
 		}
 		return 0
@@ -422,12 +427,16 @@ func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 	if stalled != n.diskStalled {
 		n.diskStalled = stalled
 		if stalled {
-			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
-				"after", diskStallTimeout)
+			logDiskStalled(n.log)
 		}
 		n.stateMachine.DiskStalled(n.now(), stalled)
 	}
 	return writeAge
+}
+
+func logDiskStalled(log *slog.Logger) {
+	log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
+		"after", diskStallTimeout)
 }
 
 func (n *Node) handleEvent(ev *nodeEvent) {
@@ -650,6 +659,7 @@ func (n *Node) publishNodeStatus() {
 	if h := n.clientAddrsByNode[n.stateMachine.AnnouncedLeader(n.now())]; h != nil {
 		st.ReferralName, st.ReferralAddr = h.name, h.addr
 	}
+	st.ReopenAwaitsWrite = st.Stalled && n.reopener.awaitsWrite()
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))
 	n.leaderLeaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
 	n.updateReadRole(&st)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -31,6 +32,8 @@ type engineReopener struct {
 	inProgress bool // the engine is being opened
 	startedAt  time.Duration
 	openEngine func() (*Engine, error)
+	// closingEngine is the previous engine until it is closed. The attempt's goroutine clears it.
+	closingEngine atomic.Pointer[Engine]
 	// waitingForSpace is set if the disk was full. The next attempt is due at retryAt, after a pause of backoff.
 	waitingForSpace  bool
 	retryAt, backoff time.Duration
@@ -88,6 +91,18 @@ func (r *engineReopener) isStalled(now time.Duration) bool {
 	return r.inProgress && now-r.startedAt > diskStallTimeout
 }
 
+// awaitsWrite reports whether the previous engine cannot close, because a write to a journal has not completed.
+func (r *engineReopener) awaitsWrite() bool {
+	if e := r.closingEngine.Load(); e != nil {
+		for _, s := range e.shards {
+			if _, since := s.CopyLogProgress(&replica.Progress{}); since != 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 func (r *engineReopener) postpone(o replica.Output) {
 	r.postponedOutputs = append(r.postponedOutputs, o)
 }
@@ -108,6 +123,7 @@ func (n *Node) reopenEngine(logs int) {
 	n.markLogsIncomplete(logs)
 	n.catchupSource.reset()
 	old := n.engine.Swap(nil)
+	n.reopener.closingEngine.Store(old)
 	n.servingEngine.Store(nil)
 	var scrubbed []wal.ScrubStats // kept, because damage that a scrub finds often causes the reopening
 	n.reopener.begin(n.now(), func() (*Engine, error) {
@@ -119,6 +135,7 @@ func (n *Node) reopenEngine(logs int) {
 				scrubbed = append(scrubbed, old.shardStats(i).Scrub)
 			}
 			old = nil
+			n.reopener.closingEngine.Store(nil)
 		}
 		if err := n.withDevice(n.checkStateFileExists); err != nil {
 			return nil, err

@@ -19,7 +19,7 @@ const MaxTransferLag = 16 << 20
 // The errors of NomineeReady, which say why the nominee cannot take over. Each text is meant to follow the words "node
 // N".
 var (
-	ErrNomineeDown     = errors.New("is down or unreachable from the leader")
+	ErrNomineeDown     = errors.New("is down or unreachable from the leader, or its disk is stalled")
 	ErrNomineeLearner  = errors.New("is a learner: it is still copying the cluster's data")
 	ErrNomineeSuspect  = errors.New("is recovering from a damaged journal and does not vote yet")
 	ErrNomineeBehind   = errors.New("is too far behind the leader")

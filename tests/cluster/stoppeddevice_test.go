@@ -139,7 +139,7 @@ func (s *sickLeader) checkHTTPReferral(next int) {
 	s.awaitRoute(s.leader, "/api/v1/cluster?node=leader", http.StatusOK, fmt.Sprintf(`"leader_id":%d`, next))
 	url := "http://" + s.Node(s.leader).AdminAddr + "/api/v1/topics/t/messages"
 	sendAsOps(s.t, http.DefaultClient, http.MethodPost, url, `{"messages": [{"value": "v"}]}`)
-	s.awaitRoute(s.leader, "/healthz", http.StatusServiceUnavailable, "")
+	s.awaitRoute(s.leader, "/healthz", http.StatusServiceUnavailable, "disk is stalled")
 	s.awaitRoute(s.leader, "/metrics", http.StatusOK, "mortarmq_unfit_to_lead")
 }
 

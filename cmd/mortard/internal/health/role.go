@@ -9,6 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
+const diskStalledState = "this node's disk is stalled: a write has not completed"
+
 // Standalone reports on a broker without peers. It says so, in case its operator meant to set up a cluster.
 func Standalone(e engine.Health) Report {
 	if e.Failure != "" {
@@ -22,6 +24,8 @@ func NodeWithoutEngine(st *engine.NodeStatus, missing []string) Report {
 	switch {
 	case st.Failed:
 		return Report{State: "this node's data can't be opened: see its log"}
+	case st.ReopenAwaitsWrite:
+		return Report{State: diskStalledState}
 	case st.Cluster != replica.ClusterID{}:
 		return Report{State: "recovering"}
 	case len(missing) == 0:
@@ -54,7 +58,7 @@ func roleReport(st *engine.NodeStatus, e engine.Health) Report {
 	case st.Failed:
 		return Report{State: "this node's disk has failed, or data on it can't be served: it neither leads nor votes until it is restarted; see its log"}
 	case st.Stalled:
-		return Report{State: "this node's disk is stalled: a write has not completed"}
+		return Report{State: diskStalledState}
 	case st.Diverged:
 		return Report{State: "this node and its leader have conflicting committed records (0x6009): see docs/operating/repair.md"}
 	case st.Serving:

@@ -103,7 +103,7 @@ func (d *DiskSampler) endPeriod(now time.Time) {
 		journal.stalls.RecentShare = stalled.Seconds() / period.Seconds()
 		if journal.stalls.RecentShare >= stat.NotableStallShare && !now.Before(journal.nextLog) {
 			journal.nextLog = now.Add(logStallsEvery)
-			d.Log.Warn("journal writes are stalling; this node's disk is failing or saturated",
+			d.Log.Warn("journal writes are stalling; check this node's disk, and that it has CPU time",
 				logevent.JournalStalling.Attr(), "shard", id, "stalled", stalled.Round(time.Millisecond),
 				"period", period.Round(time.Second), "longest", journal.longestInPeriod.Round(time.Millisecond))
 		}
