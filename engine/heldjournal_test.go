@@ -152,7 +152,7 @@ type heldTrio struct {
 }
 
 // newHeldTrio returns a cluster in which all nodes have caught up, and whose clock is braked.
-func newHeldTrio(t *testing.T, shards int) *heldTrio {
+func newHeldTrio(t *testing.T, shards int, tune ...func(*Options)) *heldTrio {
 	t.Parallel()
 	now := time.Now()
 	c := &heldTrio{
@@ -162,8 +162,8 @@ func newHeldTrio(t *testing.T, shards int) *heldTrio {
 		withSeparateLanes(o)
 		o.Lease, o.Engine.Clock, o.Engine.OpenDevice = steadyLease, c.clock, c.holds[o.Self].openDevice
 		o.Engine.Shards, o.Engine.MemoryBytes, o.Engine.TailBytes = shards, minMemoryBytes, minTailBytes
-		if shards == 1 {
-			o.Engine.JournalFileBytes = o.Engine.maxUnflushedBytes() // the journal has space for a whole backlog
+		for _, f := range tune {
+			f(&o.Engine)
 		}
 	})
 	t.Cleanup(c.release)

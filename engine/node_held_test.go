@@ -119,18 +119,18 @@ func TestHeldLeader_NeedsBothFollowers(t *testing.T) {
 }
 
 func TestHeldLeader_PausesBulkBeforeAQuietTopic(t *testing.T) {
-	const size = 512 << 10
-	c := newHeldTrio(t, 1)
+	c := newHeldTrio(t, 1, func(o *Options) { o.JournalFileBytes = 32 << 20 }) // space for all three messages
 	bulk, quiet := newPeer(t, c.engine), newPeer(t, c.engine)
 	quietTopic := quiet.declare("quiet", 1).TopicID
 	c.holds[c.leaderID].hold(0)
 	var reqs []uint64
-	for range c.engine.opts.maxUnflushedBytes() / size {
-		reqs = append(reqs, bulk.send(protocol.Pub{TopicID: c.topic, Value: make([]byte, size)}))
+	for range 3 { // the second one begins just below the limit
+		value := make([]byte, c.engine.opts.maxUnflushedBytes()-1<<20)
+		reqs = append(reqs, bulk.send(protocol.Pub{TopicID: c.topic, Value: value}))
 		flush(bulk.in)
 	}
-	bulk.wantResponse(reqs[len(reqs)*2/3], nil)
-	for range len(reqs) { // each of these rounds could take a bulk message too
+	bulk.wantResponse(reqs[1], nil)
+	for range 10 {
 		quiet.mustPublish(protocol.Pub{TopicID: quietTopic, Value: []byte("m")})
 	}
 	last := reqs[len(reqs)-1]

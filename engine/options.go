@@ -188,8 +188,8 @@ func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defa
 // maxWritebackLagBytes is how much committed data may wait for its segments before the shard stops taking publishes.
 func (o *Options) maxWritebackLagBytes() int64 { return max(minWritebackLagBytes, o.MemoryBytes/2) }
 
-// maxUnflushedBytes is how much a leader may commit on its followers' disks while its own journal stalls.
-func (o *Options) maxUnflushedBytes() int64 { return o.MemoryBytes / 4 }
+// maxUnflushedBytes is how much busy topics may commit on the followers' disks while the leader's journal stalls.
+func (o *Options) maxUnflushedBytes() int64 { return o.MemoryBytes / 6 }
 
 // Validate reports every option that is out of its bounds.
 func (o *Options) Validate() error {

@@ -35,7 +35,7 @@ type Config struct {
 	DiskReserveBytes int64
 	// MaxWritebackLagBytes is how many committed bytes may wait for writeback before busy topics have to wait.
 	MaxWritebackLagBytes int64
-	// MaxUnflushedBytes is how many bytes of a leader's rounds may wait for its own disk.
+	// MaxUnflushedBytes is how many bytes of a leader's rounds may wait for its own disk before busy topics pause.
 	MaxUnflushedBytes int64
 	// FullRoundBytes is the size of a full round.
 	FullRoundBytes int

@@ -55,7 +55,7 @@ func (g *journalLag) pollStored(n wal.RoundNumber, q *fileChangeQueue) bool {
 // were visible when the request arrived. The store's own journal is not enough: the metadata that decides a trim or a
 // deletion is in journal 0, and a dead letter may be in another journal than the ledger that records it.
 //
-// The requests derive from commits, so Config.MaxUnflushedBytes bounds them. The queue belongs to the store's goroutine.
+// The requests derive from commits, so the journals' backlogs bound them. The queue belongs to the store's goroutine.
 type fileChangeQueue struct {
 	journals   []*journalLag
 	ownJournal int

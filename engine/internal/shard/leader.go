@@ -78,7 +78,7 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 	r.shard.journal.Discard()
 	if len(r.peerIDs) > 0 { // without followers, every commit needs this node's write
 		r.shard.writesBehind = true
-		r.shard.journal.SetBacklog(r.shard.cfg.MaxUnflushedBytes)
+		r.shard.journal.SetBacklog(r.shard.cfg.MaxUnflushedBytes + unflushedReserveBytes)
 	}
 	r.topicDropRoundIndex = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {

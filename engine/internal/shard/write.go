@@ -54,16 +54,17 @@ func (s *Shard) fillRound() {
 	s.appendAtomicWrites()
 }
 
-// unflushedReserveDivisor reserves the last quarter of Config.MaxUnflushedBytes for quiet topics and ACKs.
-const unflushedReserveDivisor = 4
+// unflushedReserveBytes is how far quiet topics and ACKs may take a leader beyond Config.MaxUnflushedBytes. It exceeds
+// the largest round, because the last bulk write before the pause may be that large.
+const unflushedReserveBytes = 24 << 20
 
 // mustPauseBulkWrites reports whether writeback or a leader's journal lags, or publishes are throttled for a follower's
 // catch-up.
 func (s *Shard) mustPauseBulkWrites() bool {
 	unwritten := s.storeLoop.pendingWritebackBytes.Load()
 	if s.writesBehind {
-		unflushed, limit := s.journal.UnflushedBytes(), s.cfg.MaxUnflushedBytes
-		if unflushed > limit-limit/unflushedReserveDivisor {
+		unflushed := s.journal.UnflushedBytes()
+		if unflushed > s.cfg.MaxUnflushedBytes {
 			return true
 		}
 		unwritten += unflushed // they stay in memory until their writeback too
