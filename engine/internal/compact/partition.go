@@ -79,6 +79,17 @@ func (p *Partition) NextSurvivorSeq(seq wal.Sequence) wal.Sequence {
 	return p.log.First
 }
 
+// ReportedFirstSeq returns the partition's first sequence for statistics, which must never decrease. A purge during a
+// pass can move the log start between two parcels that the pass then merges, after which the gap between them is no
+// longer known. So while a pass may rewrite parcels, only the log start advances the result.
+func (p *Partition) ReportedFirstSeq() wal.Sequence {
+	first := p.log.OldestReadable()
+	if ps := p.pass; ps != nil && len(ps.rewriteCandidates) > 0 {
+		return min(first, max(ps.oldestSeqAtScan, p.log.RemovedBefore))
+	}
+	return first
+}
+
 // CorrectTimeLookup returns the sequence at which to start reading for the Unix time ms. The parameter found is the
 // result of an earlier lookup of that time. That result may be out of date, because a trim can commit during the
 // lookup.

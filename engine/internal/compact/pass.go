@@ -49,6 +49,8 @@ type pass struct {
 	stopRequested bool
 	// onWriteDone, if set, is called when the write in flight has ended.
 	onWriteDone func()
+	// oldestSeqAtScan is the partition's oldest readable sequence when rewriteCandidates were listed.
+	oldestSeqAtScan wal.Sequence
 	// parcelInFlight is the parcel that is being written, or nil.
 	parcelInFlight *parcel
 

@@ -49,6 +49,7 @@ func startScan(ps *pass, limit wal.Sequence) {
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
 	ps.survivors = newSurvivorSet(ps.first, min(sequences, s.limits.maxKeys+min(s.limits.maxKeys, batch.MaxCount)))
 	sc.spillLimitBytes = max(sc.usableDiskBytes, 0)
+	ps.oldestSeqAtScan = ps.partition.log.OldestReadable()
 	for _, pc := range ps.partition.parcelsInUse() {
 		ps.rewriteCandidates = append(ps.rewriteCandidates, rewriteCandidate{parcel: pc})
 		sc.spillLimitBytes -= int64(pc.unpackedBytes)

@@ -264,7 +264,7 @@ func (s *Service) FillTopicStats(t *TopicStats) {
 		}
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
 		if p.compactionState != nil && p.First > 0 {
-			t.Parts[i].FirstSeq = uint64(p.OldestReadable())
+			t.Parts[i].FirstSeq = uint64(p.compactionState.ReportedFirstSeq())
 			t.Compaction.Add(p.compactionState.Stats())
 		}
 		if first := max(p.First, 1); p.Last >= first {
