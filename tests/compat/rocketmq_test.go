@@ -89,8 +89,10 @@ func TestRocketMQ_RecallsAMessageByTheOtherVersionsHandle(t *testing.T) {
 		c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
 		c.wantAPI(`PUT /topics/orders {"partitions":1}`)
 		due := time.Now().Add(24 * time.Hour).Format(time.RFC3339)
-		send := rocketSend("OK", `"messageId":"reminder","messageType":"DELAY","deliveryTimestamp":"`+due+`"`)
 		for i, next := range []*version{current, release} {
+			// Each message needs its own id, or the second would count as a resend of the first.
+			send := rocketSend("OK",
+				fmt.Sprintf(`"messageId":"reminder%d","messageType":"DELAY","deliveryTimestamp":%q`, i, due))
 			c.run("send", []rocketCall{send})
 			c.killAll()
 			c.startAll(next)
