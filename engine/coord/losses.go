@@ -45,7 +45,13 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	holes = map[trim.Key]wal.Sequence{}
 	missing := map[trim.Key]wal.Sequence{}
 	for journal := range l.journalTrimStates {
-		for _, row := range loops.LostParcels(journal) {
+		lost := loops.LostParcels(journal)
+		if !l.hasPeers() {
+			// A full follower removes parcels before its log has their purge or expiry; see fullDiskTrimmer. Without
+			// peers, that commit never arrives.
+			lost = append(lost, loops.TrimmedParcels(journal)...)
+		}
+		for _, row := range lost {
 			k := parcelSourcePartition(row)
 			if t := l.topicOf(k); t != nil &&
 				row.Last < l.firstToKeep(t, k.Partition, l.stateCorrectedForLosses(t, k.Partition)) {

@@ -80,6 +80,20 @@ func (s *Service) LostParcels(journal int) []compact.ParcelRow {
 	return slices.AppendSeq(s.MissingParcels(journal), compact.LostParcelRows(&s.loops[journal].tableWriter))
 }
 
+// TrimmedParcels returns the rows of a journal's compaction parcels whose records have been trimmed.
+func (s *Service) TrimmedParcels(journal int) (trimmed []compact.ParcelRow) {
+	p := s.loops[journal].hiddenPartition(compact.ParcelTopic)
+	if p == nil || p.quarantined {
+		return nil
+	}
+	for row := range s.ParcelRows(journal, compact.ParcelTopic) {
+		if row.RecordSeq < p.First {
+			trimmed = append(trimmed, row)
+		}
+	}
+	return trimmed
+}
+
 // hiddenPartition returns the journal's partition of a hidden topic, or nil. The loops must be paused.
 func (d *Loop) hiddenPartition(hidden string) *partition {
 	if t := d.host.Meta().TopicByName(hidden); t != nil {
