@@ -105,7 +105,7 @@ func (e *Engine) recoverShards() (err error) {
 	if err := e.checkForLostParcels(recoveries); err != nil {
 		return err
 	}
-	if err := e.advanceToTrimPoints(); err != nil {
+	if err := e.advanceToTrimPoints(recoveries); err != nil {
 		return err
 	}
 	if c := e.opts.cluster; c != nil {
@@ -149,12 +149,17 @@ func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 // That happens if the journal with their last records was lost or never replicated. Each such partition continues at
 // its trim point, because new messages with lower sequences would count as trimmed. A node with peers skips this,
 // because it learns from them where the partitions end.
-func (e *Engine) advanceToTrimPoints() error {
+func (e *Engine) advanceToTrimPoints(recoveries []*wal.Recovery) error {
 	if c := e.opts.cluster; c != nil && !c.Alone() {
 		return nil
 	}
 	var errs []error
 	e.coord.EachTrimmed(func(topic, partition uint16, first wal.Sequence) {
+		// A purge can end inside a batch, where no partition can continue. If a pending round holds the records around
+		// the trim point, its commit takes the partition there.
+		if hasEntryAround(recoveries[e.shardIndex(topic, partition)].Pending, partitionStream(topic, partition), first) {
+			return
+		}
 		raised, err := e.shardOf(topic, partition).RaiseNextSequence(topic, partition, first,
 			e.coord.Salvageable(topic, partition))
 		if raised {
@@ -163,6 +168,18 @@ func (e *Engine) advanceToTrimPoints() error {
 		errs = append(errs, err)
 	})
 	return errors.Join(errs...)
+}
+
+// hasEntryAround reports whether one entry of the rounds holds both seq and the sequence before it.
+func hasEntryAround(rounds []*wal.Round, id wal.StreamID, seq wal.Sequence) bool {
+	for _, r := range rounds {
+		for i := range r.Entries {
+			if entry := &r.Entries[i]; entry.Stream == id && entry.First < seq && seq <= entry.Last() {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // restoreUnwrittenRounds gives the coordinator the committed rounds that recovery could not write to segments because

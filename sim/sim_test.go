@@ -112,6 +112,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		86018896: "the check expects parcels to outlive their journal although a full disk has stopped writeback",
 		90200724: "a purge between two parcels that are being merged must not lower the reported first sequence",
 		90209866: "a full follower that continues alone must report the parcels that it removed on the leader's word",
+		90211757: "a node that continues alone must not advance a partition into a pending batch",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
 		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
 	} {
