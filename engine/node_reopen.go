@@ -134,8 +134,14 @@ func (n *Node) reopenEngine(logs int) {
 			for i := range old.shards {
 				scrubbed = append(scrubbed, old.shardStats(i).Scrub)
 			}
+			failure := old.Err()
 			old = nil
 			n.reopener.closingEngine.Store(nil)
+			if failure != nil {
+				// A stalled write can fail after its leader has handed over. A failed disk must not be read again
+				// before a restart, so the cause is not wrapped: even a lack of space must cause no further attempt.
+				return nil, fmt.Errorf("the disk failed while the engine was closing: %s", failure.Error())
+			}
 		}
 		if err := n.withDevice(n.checkStateFileExists); err != nil {
 			return nil, err

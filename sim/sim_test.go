@@ -113,6 +113,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		90200724: "a purge between two parcels that are being merged must not lower the reported first sequence",
 		90209866: "a full follower that continues alone must report the parcels that it removed on the leader's word",
 		90211757: "a node that continues alone must not advance a partition into a pending batch",
+		90214073: "a former leader whose stalled write fails must not recover from that disk before a restart",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
 		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
 	} {
