@@ -57,8 +57,8 @@ func (q *publishBacklog) appendPublishes() {
 // busyTopicsMustWait reports whether topics with a backlog must pause. They pause whenever all bulk writes do. They also
 // pause while too many bytes are uncommitted, but only if low-traffic topics are publishing too.
 func (q *publishBacklog) busyTopicsMustWait() bool {
-	s := q.shard
-	return s.mustPauseBulkWrites() || (s.repl != nil && q.Contended() && s.repl.commitWindowFull())
+	l := q.shard.repl.leader()
+	return q.shard.mustPauseBulkWrites() || (l != nil && q.Contended() && l.commitWindowFull())
 }
 
 // noteAppendedSince records the time of newly appended publishes in gatheringRoundHold, and charges their bytes to the
@@ -70,8 +70,8 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 		return
 	}
 	s.gatheringRoundHold.notePublish(s.cfg.Now())
-	if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
-		s.repl.throttleBucket.Take(after - before)
+	if l := s.repl.leader(); l != nil {
+		l.chargeThrottle(after - before)
 	}
 }
 

@@ -12,8 +12,8 @@ func (s *Shard) NewCommitPoller() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
 		s.post(func() {
-			if s.repl != nil && s.repl.clusterPublishRefusal() != nil {
-				reply(false, refusalToError(s.repl.clusterPublishRefusal()))
+			if s.repl != nil && s.repl.role.publishRefusal() != nil {
+				reply(false, refusalToError(s.repl.role.publishRefusal()))
 				return
 			}
 			if last == 0 {

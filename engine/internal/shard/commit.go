@@ -106,7 +106,7 @@ func (s *Shard) requestSpaceOrMemory(err error) {
 		s.storeLoop.requestWriteback()
 		s.coord.FreeMemory(s.id)
 		if s.repl != nil {
-			s.repl.shrinkHistory()
+			s.repl.history.shrink(wal.RoundNumber(s.storeLoop.lastWrittenBackRound.Load()))
 		}
 	}
 }
@@ -125,7 +125,7 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 		s.cfg.contention.recordWrite(s.id, began, now, false)
 		s.inlineState.followerBacklogDetector.addShardThreadWrite(several)
 	}
-	if s.repl != nil && s.repl.catchupReceiver == nil {
+	if s.repl != nil && s.repl.catchup() == nil {
 		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
 	}
 }

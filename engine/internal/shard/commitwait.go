@@ -48,7 +48,7 @@ func (set Set) awaitCommits(done func(error)) {
 func (w *commitWaiters) awaitAppended(s *Shard, done func(error)) {
 	refusal := s.failure.Load()
 	if s.repl != nil {
-		refusal = cmp.Or(refusal, s.repl.clusterPublishRefusal())
+		refusal = cmp.Or(refusal, s.repl.role.publishRefusal())
 	}
 	switch gathered, _ := s.journal.Gathered(); {
 	case refusal != nil:

@@ -38,19 +38,13 @@ func (s *Shard) PinCatchupCut(at replica.Index, done func(CatchupCut)) {
 // PinHistoryFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not
 // accepting rounds.
 func (s *Shard) PinHistoryFor(peer replica.NodeID) {
-	s.post(func() {
-		r, lacks, now := s.repl, s.PeerFlushedIndex(peer)+1, s.cfg.Now()
-		if now < r.historyPinnedUntil {
-			lacks = min(lacks, r.historyPinnedFromIndex)
-		}
-		r.historyPinnedFromIndex, r.historyPinnedUntil = lacks, now+historyPinDuration
-	})
+	s.post(func() { s.repl.history.extendPin(s.PeerFlushedIndex(peer) + 1) })
 }
 
 // ThrottlePublishes slows publishes down while a follower catches up. limit is in bytes per second; 0 ends the
 // throttling.
 func (s *Shard) ThrottlePublishes(limit uint64) {
-	s.post(func() { s.repl.throttleBytesPerSecond = limit })
+	s.repl.postToLeader(func(l *leader) { l.throttleBytesPerSecond = limit })
 }
 
 // hasUnknownPartitionEnds reports whether damaged files hide where a partition's committed records end.
@@ -69,35 +63,28 @@ func (s *Shard) hasUnknownPartitionEnds() bool {
 // index of that point, or 0 for the newest possible one.
 func (r *replication) pinCut(at replica.Index) CatchupCut {
 	s := r.shard
-	if r.catchupReceiver != nil || s.topicIDRecycler.adoptingTable || s.hasUnknownPartitionEnds() {
+	if r.catchup() != nil || s.topicIDRecycler.adoptingTable || s.hasUnknownPartitionEnds() {
 		return CatchupCut{} // this node lacks some committed data
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
 		written := wal.RoundNumber(s.storeLoop.lastWrittenBackRound.Load())
-		for i := r.history.Len() - 1; i >= 0; i-- {
-			if r.history.At(i).round.Number <= written {
-				at = r.historyStartIndex + replica.Index(i)
-				break
-			}
-		}
-		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRecoveredRound {
+		at = r.history.lastIndexUpTo(written)
+		if r.history.lastStoredIndex() == 0 && written >= s.lastUnwrittenRecoveredRound {
 			at = r.firstIndexInMemory() - 1 // no round has committed since startup, and the older ones are in segments
 		}
 	}
-	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 &&
-		(r.historyPinnedFromIndex < r.historyStartIndex || now >= r.historyPinnedUntil) {
-		// There is no cut yet. Pin the newest round, which can serve as the cut once it is written back.
-		r.historyPinnedFromIndex, r.historyPinnedUntil = r.historyStartIndex+replica.Index(n)-1, now+historyPinDuration
+	if at == 0 {
+		r.history.ensurePin() // there is no cut yet, but the pinned round can serve as one once it is written back
 	}
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.firstIndexInMemory() || r.log.Last().Index < r.topicDropRoundIndex {
 		return CatchupCut{}
 	}
-	r.historyPinnedFromIndex, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
+	r.history.pin(at + 1)
 	c := CatchupCut{
-		Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.logBytesUpTo(at), CommitIndex: r.log.Commit(),
+		Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.history.logBytesUpTo(at), CommitIndex: r.log.Commit(),
 	}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
@@ -130,7 +117,7 @@ func (r *replication) deletedPartitionStarts(at replica.Index) (list []peerwire.
 	}
 	seen := map[wal.StreamID]struct{}{}
 	for i := at + 1; i <= r.log.Last().Index; i++ {
-		round := r.roundAt(i)
+		round := r.history.roundAt(i)
 		if round == nil {
 			return nil, false
 		}

@@ -19,7 +19,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log}
+	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, history: newHistory(s, 0)}
 	for _, tt := range []struct {
 		name               string
 		unwritten, written wal.RoundNumber
@@ -52,7 +52,8 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStartIndex: 39}
+	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, history: newHistory(s, 0)}
+	r.history.startIndex = 39
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}
 	}
@@ -63,7 +64,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		if _, err := log.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		r.history.Push(historyRound{round: &wal.Round{Entries: entries}})
+		r.history.stored.Push(historyRound{round: &wal.Round{Entries: entries}})
 	}
 	if c := r.pinCut(39); c.Point.Index == 0 || len(c.DeletedPartitionStarts) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)

@@ -14,26 +14,24 @@ import (
 // all, it sends no request, and calls the function complete once they are flushed. The caller repeats a request that
 // gets no response.
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
-	s.post(func() {
-		r := s.repl
-		after := r.lastIndexMatchingPeer(upTo)
+	s.repl.postToFollower(func(f *follower) {
+		after := f.lastIndexMatchingPeer(upTo)
 		if after >= upTo.Index {
-			r.awaitFetched(upTo, complete)
+			f.awaitFetched(upTo, complete)
 			return
 		}
 		transfer := peerwire.Transfer{Log: uint16(s.id), ID: id}
-		r.peers.Bulk(from, &peerwire.Fetch{Transfer: transfer, After: after, UpTo: upTo}, nil, nil)
+		s.repl.peers.Bulk(from, &peerwire.Fetch{Transfer: transfer, After: after, UpTo: upTo}, nil, nil)
 	})
 }
 
 // ConfirmFetchBase calls done with whether the log contains the round at position base. If it does, the next
 // RequestRounds asks only for later rounds.
 func (s *Shard) ConfirmFetchBase(base replica.Point, done func(has bool)) {
-	s.post(func() {
-		r := s.repl
-		has := r.log.Has(base)
+	s.repl.postToFollower(func(f *follower) {
+		has := s.repl.log.Has(base)
 		if has {
-			r.fetchMatchIndex = max(r.fetchMatchIndex, base.Index)
+			f.fetchMatchIndex = max(f.fetchMatchIndex, base.Index)
 		}
 		done(has)
 	})
@@ -42,7 +40,7 @@ func (s *Shard) ConfirmFetchBase(base replica.Point, done func(has bool)) {
 // AwaitFetchedRounds calls done with the log's end once the fetched rounds up to upTo are flushed here. It calls done
 // earlier if the journal has failed or the disk is full.
 func (s *Shard) AwaitFetchedRounds(upTo replica.Point, done func(replica.End)) {
-	s.post(func() { s.repl.awaitFetched(upTo, done) })
+	s.repl.postToFollower(func(f *follower) { f.awaitFetched(upTo, done) })
 }
 
 // fetchWaiter is a pending AwaitFetchedRounds.
@@ -51,31 +49,31 @@ type fetchWaiter struct {
 	done func(replica.End)
 }
 
-func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
-	r.fetchWaiter = &fetchWaiter{upTo.Index, done}
-	r.maybeFinishFetch()
+func (f *follower) awaitFetched(upTo replica.Point, done func(replica.End)) {
+	f.fetchWaiter = &fetchWaiter{upTo.Index, done}
+	f.maybeFinishFetch()
 }
 
 // maybeFinishFetch completes the pending AwaitFetchedRounds once the fetched rounds are flushed. If the journal has
 // failed or the disk is full, it completes the call early, with the log's current end, and another node has to lead.
-func (r *replication) maybeFinishFetch() {
-	a := r.fetchWaiter
-	if r.shard.journal.Err() == nil && !r.awaitsDiskSpace &&
-		(r.incomingRounds.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
+func (f *follower) maybeFinishFetch() {
+	a := f.fetchWaiter
+	if f.shard.journal.Err() == nil && !f.awaitsDiskSpace &&
+		(f.incomingRounds.Len() > 0 || f.repl.log.FlushedIndex() < min(a.upTo, f.repl.log.Last().Index)) {
 		return
 	}
-	r.fetchWaiter = nil
-	a.done(r.log.End())
+	f.fetchWaiter = nil
+	a.done(f.repl.log.End())
 }
 
 // lastIndexMatchingPeer returns the index up to which this log matches a peer's log that ends at upto.
-func (r *replication) lastIndexMatchingPeer(upto replica.Point) replica.Index {
-	last := r.log.Last()
+func (f *follower) lastIndexMatchingPeer(upto replica.Point) replica.Index {
+	last := f.repl.log.Last()
 	if last.Epoch == upto.Epoch {
 		return min(last.Index, upto.Index) // both logs got these rounds from the same leader
 	}
 	// Committed rounds are the same on every node. Later ones match only as far as this fetch has confirmed.
-	return max(r.fetchMatchIndex, min(r.log.Commit(), last.Index))
+	return max(f.fetchMatchIndex, min(f.repl.log.Commit(), last.Index))
 }
 
 // fetchRequest is a peer's request for rounds.
@@ -91,7 +89,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		r.peers.Bulk(req.peer, &peerwire.FetchEnd{Transfer: req.Transfer, OK: ok, Reason: reason}, nil, nil)
 	}
 	if e, ok := r.log.EpochAt(req.UpTo.Index); !ok || e != req.UpTo.Epoch || r.log.FlushedIndex() < req.UpTo.Index ||
-		r.catchupReceiver != nil {
+		r.catchup() != nil {
 		end(false, fmt.Sprintf("node has not flushed round %s", req.UpTo))
 		return
 	}
@@ -102,7 +100,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		return
 	}
 	for i := req.After + 1; i <= req.UpTo.Index; i++ {
-		round := r.roundAt(i)
+		round := r.history.roundAt(i)
 		if round == nil {
 			end(false, fmt.Sprintf("round %d is not in memory", i))
 			return

@@ -2,7 +2,6 @@ package shard
 
 import (
 	"math"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -61,6 +60,26 @@ func (p *flushLatencyEstimator) add(d time.Duration) {
 // get returns the estimate, or 0 if there is none yet.
 func (p *flushLatencyEstimator) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
 
+// commitLatencyEstimator estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A
+// round that takes longer than the estimate raises it by up to a quarter, and any other round lowers it by 0.5%. The
+// estimate therefore settles where one round in fifty takes longer. It adapts to a change within a few hundred rounds.
+type commitLatencyEstimator struct{ estimateNs atomic.Int64 }
+
+func (l *commitLatencyEstimator) add(d time.Duration) {
+	q := l.estimateNs.Load()
+	switch {
+	case q == 0:
+		q = int64(d)
+	case int64(d) > q:
+		q = min(q+q/4+1, int64(d))
+	default:
+		q -= q / 200
+	}
+	l.estimateNs.Store(q)
+}
+
+func (l *commitLatencyEstimator) get() time.Duration { return time.Duration(l.estimateNs.Load()) }
+
 // catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
 // latency says nothing about the follower's disk.
 //
@@ -115,49 +134,10 @@ func (r *replication) replicaStats() []port.ReplicaStats {
 // held several rounds and exceeded the size of a full round. On a leader such a write counts only as a recent sample
 // and not in the estimate, because it takes longer than the followers' single rounds even on an equally fast disk.
 func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
-	if backlog && r.leading {
+	if backlog && r.leads() {
 		r.flushLatencyEstimators[0].recentSamples.add(took)
 	} else {
 		r.flushLatencyEstimators[0].add(took)
-	}
-}
-
-// sampleFollowerAck records an acknowledgement as a sample of the follower's flush latency, unless the follower is
-// catching up. The sample ends when the acknowledgement arrived, not now, because the shard may have been blocked in
-// its own write in between.
-func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch, index replica.Index,
-	arrived time.Duration) {
-	i := slices.Index(r.peerIDs, peer)
-	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].lastSampledIndex {
-		return
-	}
-	h := &r.followers[i]
-	if h.catchupTracker.update(arrived, index, r.log.Last().Index) {
-		return
-	}
-	if sealed := r.sealedAt(index); sealed != 0 {
-		h.lastSampledIndex = index
-		r.flushLatencyEstimators[i+1].add(arrived - sealed)
-	}
-}
-
-// sealedAt returns when the round at an index was sealed, or 0 if it is no longer in memory.
-func (r *replication) sealedAt(i replica.Index) time.Duration {
-	if f := &r.shard.inFlightRounds; f.Len() > 0 {
-		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
-			return f.At(int(i - first)).repl.sealedAt
-		}
-	}
-	if n := r.history.Len(); n > 0 && i >= r.historyStartIndex && i < r.historyStartIndex+replica.Index(n) {
-		return r.history.At(int(i - r.historyStartIndex)).sealedAt
-	}
-	return 0
-}
-
-// suspendLatencySampling stops sampling a follower's flush latency until the follower has caught up.
-func (r *replication) suspendLatencySampling(peer replica.NodeID) {
-	if i := slices.Index(r.peerIDs, peer); i >= 0 && r.leading {
-		r.followers[i].catchupTracker.begin(r.shard.cfg.Now(), r.log.Last().Index)
 	}
 }
 
@@ -195,6 +175,6 @@ func currentFlushLatencies(estimates []flushLatencyEstimator) []time.Duration {
 func (s *Shard) ResampleFlushLatency() {
 	if newest, fastest, _ := s.repl.flushLatencyEstimators[0].
 		recentSamples.newestFastestMedian(); newest > slowFlushThreshold && fastest <= slowFlushThreshold {
-		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
+		s.repl.postToLeader(func(l *leader) { l.needsProbeRound = true })
 	}
 }

@@ -2,89 +2,213 @@ package shard
 
 import (
 	"errors"
+	"fmt"
+	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+const (
+	// maxIncomingRounds bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
+	maxIncomingRounds = 1 << 14
+	// maxIncomingRoundsDiskFull replaces maxIncomingRounds while the first incoming round waits for disk space.
+	maxIncomingRoundsDiskFull = 16
+	// spacePollInterval is how often a follower that waits for disk space checks for it.
+	spacePollInterval = 50 * time.Millisecond
+)
+
+// follower is the role of a shard that does not lead. It writes what other nodes send: a leader's rounds, a catch-up,
+// or the rounds that this node fetches after it has won an election.
+type follower struct {
+	shard *Shard
+	repl  *replication
+	// refusal is the error for publishes.
+	refusal *port.Refusal
+
+	leader              replica.NodeID // the node that this node follows, or 0
+	isVoter             bool
+	lastAckSent         peerwire.Flushed // the last FLUSHED frame sent to the leader
+	highestOfferedIndex replica.Index    // the newest round that the leader has sent
+	incomingRounds      container.Deque[*peerFrame]
+
+	// awaitsDiskSpace is set while the first incoming round waits for disk space. mustWaitForDiskSpace uses the next
+	// three fields to decide when that wait ends. The leader's commit index has been lastSeenLeaderCommit since
+	// leaderCommitSeenAt. Rounds up to quorumNeedsUpToIndex are written despite the lack of space, because the quorum
+	// needs them.
+	awaitsDiskSpace      bool
+	leaderCommitSeenAt   time.Duration
+	lastSeenLeaderCommit replica.Index
+	quorumNeedsUpToIndex replica.Index
+
+	catchup            *catchupReceiver    // set from the start of a bulk catch-up until the engine is reopened
+	requestedPositions []peerwire.Position // the positions in the last catch-up request
+
+	fetchWaiter *fetchWaiter
+	// fetchMatchIndex is the index up to which this log is known to match the log of the node that it fetches rounds
+	// from. It is reset for each new epoch.
+	fetchMatchIndex replica.Index
+}
+
+func newFollower(r *replication, refusal *port.Refusal) *follower {
+	return &follower{shard: r.shard, repl: r, refusal: refusal}
+}
+
+// follow starts acknowledging rounds to a leader.
+func (f *follower) follow(o replica.FollowLeader) {
+	f.leader, f.isVoter = o.Leader, o.Voter
+	f.lastAckSent, f.highestOfferedIndex = peerwire.Flushed{}, 0
+}
+
+// onFenced forgets what belongs to the epochs that the log now refuses.
+func (f *follower) onFenced(isNewEpoch bool) {
+	if isNewEpoch {
+		f.fetchMatchIndex = 0
+	}
+	if f.repl.log.Epoch() == 0 {
+		f.leader = 0
+		f.dropIncoming()
+	}
+}
+
+func (f *follower) publishRefusal() *port.Refusal { return f.refusal }
+
+func (f *follower) awaitsJournal() bool {
+	return (f.incomingRounds.Len() > 0 && !f.awaitsDiskSpace) || (f.catchup != nil && f.catchup.awaitsCapacity())
+}
+
+func (f *follower) inSteadyState() bool { return f.catchup == nil && f.fetchWaiter == nil }
+
+func (f *follower) handleFrame(pf *peerFrame) {
+	switch {
+	case pf.kind == frameAppend || pf.kind == frameFetched:
+		f.enqueueIncoming(pf)
+	case pf.kind == frameCatchup && f.catchup != nil:
+		f.catchup.enqueueFrame(pf)
+		pf.recycle()
+	default:
+		pf.releaseAndRecycle()
+	}
+}
+
+func (f *follower) submitRounds() {
+	if f.catchup != nil {
+		f.catchup.advanceTransfer()
+	} else {
+		f.appendIncoming()
+	}
+}
+
+func (f *follower) sendPending(now time.Duration) (next time.Duration) {
+	f.sendFlushedAck()
+	if f.awaitsDiskSpace || (f.catchup != nil && f.catchup.awaitsDiskSpace) {
+		return now + spacePollInterval
+	}
+	return wal.Never
+}
+
+func (f *follower) onCommitted(replica.Index) {
+	if f.fetchWaiter != nil {
+		f.maybeFinishFetch()
+	}
+}
+
+func (f *follower) onPeerConnected(peer replica.NodeID) {
+	if peer == f.leader {
+		f.repeatAck()
+	}
+}
+
+// repeatAck makes this turn send the acknowledgement even if it has not changed.
+func (f *follower) repeatAck() { f.lastAckSent = peerwire.Flushed{} }
+
+// releaseFrames frees the frames that wait for the journal.
+func (f *follower) releaseFrames() {
+	f.dropIncoming()
+	if f.catchup != nil {
+		f.catchup.dropFrames()
+	}
+}
+
 // enqueueIncoming adds a peer's round to the backlog for the journal. If the round cannot be queued now it is dropped,
 // and the peer sends it again.
-func (r *replication) enqueueIncoming(pf *peerFrame) {
-	if pf.kind == frameAppend && pf.appendFrame.Epoch == r.epoch {
-		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.appendFrame.Prev.Index, pf.appendFrame.Point.Index)
-		if r.awaitsDiskSpace { // otherwise tryAppendFrame applies the commit index
-			r.log.LeaderCommit(pf.appendFrame.Epoch, pf.appendFrame.Commit)
-			r.advanceCommit()
+func (f *follower) enqueueIncoming(pf *peerFrame) {
+	if pf.kind == frameAppend && pf.appendFrame.Epoch == f.repl.log.Epoch() {
+		f.highestOfferedIndex = max(f.highestOfferedIndex, pf.appendFrame.Prev.Index, pf.appendFrame.Point.Index)
+		if f.awaitsDiskSpace { // otherwise tryAppendFrame applies the commit index
+			f.repl.log.LeaderCommit(pf.appendFrame.Epoch, pf.appendFrame.Commit)
+			f.repl.advanceCommit()
 		}
 	}
-	// Drop the round if the backlog is full, or if this node leads or is in a catch-up. The backlog's limit is lower
+	// Drop the round if the backlog is full, or if this node is in a catch-up. The backlog's limit is lower
 	// while it waits for disk space, because a long backlog would delay the other shards' rounds in the transport.
-	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.catchupReceiver != nil ||
-		(r.awaitsDiskSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
+	if f.incomingRounds.Len() >= maxIncomingRounds || f.catchup != nil ||
+		(f.awaitsDiskSpace && f.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
 		pf.releaseAndRecycle()
 		return
 	}
-	r.incomingRounds.Push(pf)
+	f.incomingRounds.Push(pf)
 }
 
-func (r *replication) dropIncoming() {
-	for r.incomingRounds.Len() > 0 {
-		pf := *r.incomingRounds.Front()
-		r.incomingRounds.Pop()
+func (f *follower) dropIncoming() {
+	for f.incomingRounds.Len() > 0 {
+		pf := *f.incomingRounds.Front()
+		f.incomingRounds.Pop()
 		pf.releaseAndRecycle()
 	}
-	r.awaitsDiskSpace, r.quorumNeedsUpToIndex = false, 0
+	f.awaitsDiskSpace, f.quorumNeedsUpToIndex = false, 0
 }
 
 // appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
-func (r *replication) appendIncoming() {
+func (f *follower) appendIncoming() {
 	// Do not use defer for Uncouple and advanceCommit below: they must not run if a failed assertion panics.
-	fetching := r.fetchWaiter != nil
-	r.shard.journal.Couple() // the rounds that arrived while the disk was busy share one write
-	r.appendFrames()
-	r.shard.journal.Uncouple()
+	fetching := f.fetchWaiter != nil
+	f.shard.journal.Couple() // the rounds that arrived while the disk was busy share one write
+	f.appendFrames()
+	f.shard.journal.Uncouple()
 	if fetching {
-		r.advanceCommit()
+		f.repl.advanceCommit()
 	}
 }
 
 // appendFrames handles the incoming frames until one has to wait.
-func (r *replication) appendFrames() {
-	s := r.shard
-	for r.incomingRounds.Len() > 0 && s.journal.Err() == nil {
-		pf := *r.incomingRounds.Front()
+func (f *follower) appendFrames() {
+	s := f.shard
+	for f.incomingRounds.Len() > 0 && s.journal.Err() == nil {
+		pf := *f.incomingRounds.Front()
 		if len(pf.payloadData()) > 0 && s.journal.Busy() {
 			return
 		}
-		if r.awaitsDiskSpace && r.mustWaitForDiskSpace(pf) {
-			r.log.Doubt() // this log may lack rounds that the other nodes commit
+		if f.awaitsDiskSpace && f.mustWaitForDiskSpace(pf) {
+			f.repl.log.Doubt() // this log may lack rounds that the other nodes commit
 			return
 		}
-		if !r.tryAppendFrame(pf) {
+		if !f.tryAppendFrame(pf) {
 			return
 		}
-		r.incomingRounds.Pop()
-		r.awaitsDiskSpace = false
+		f.incomingRounds.Pop()
+		f.awaitsDiskSpace = false
 		pf.releaseAndRecycle()
 	}
 }
 
 // tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the caller can
 // release the frame, whether it was accepted or not.
-func (r *replication) tryAppendFrame(pf *peerFrame) bool {
-	s, a := r.shard, &pf.appendFrame
+func (f *follower) tryAppendFrame(pf *peerFrame) bool {
+	s, a := f.shard, &pf.appendFrame
 	payload := pf.payloadData()
 	if len(payload) > 0 {
 		switch err := s.journal.AppendPayload(payload); {
 		case err == nil:
 		case errors.Is(err, wal.ErrPayload):
-			r.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(),
-				"peer", r.nodeName(pf.peer), "point", a.Point, "err", err)
+			f.repl.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(),
+				"peer", f.repl.nodeName(pf.peer), "point", a.Point, "err", err)
 			return true
 		default:
 			s.handleAppendError(err)
@@ -92,53 +216,53 @@ func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 		}
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
 			s.journal.Discard()
-			r.logger.Error("rejected a round from a peer: its position differs from the announced one",
-				logevent.RoundMismatched.Attr(), "peer", r.nodeName(pf.peer), "announced", a.Point, "is", p.Point)
+			f.repl.logger.Error("rejected a round from a peer: its position differs from the announced one",
+				logevent.RoundMismatched.Attr(), "peer", f.repl.nodeName(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
-		if r.maybeHoldForSpace(pf) || s.topicIDRecycler.mustAdoptTableFirst(a.Prev) {
+		if f.maybeHoldForSpace(pf) || s.topicIDRecycler.mustAdoptTableFirst(a.Prev) {
 			s.journal.Discard()
 			return false
 		}
 	}
 	var v replica.Verdict
 	if pf.kind == frameFetched {
-		if v = r.log.Adopt(a.Prev, a.Point); v.Kind == replica.Accept || v.Kind == replica.Replace ||
+		if v = f.repl.log.Adopt(a.Prev, a.Point); v.Kind == replica.Accept || v.Kind == replica.Replace ||
 			v.Kind == replica.Duplicate {
-			r.fetchMatchIndex = max(r.fetchMatchIndex, a.Point.Index)
+			f.fetchMatchIndex = max(f.fetchMatchIndex, a.Point.Index)
 		}
 	} else {
-		v = r.log.Append(a.Epoch, a.Prev, a.Point, a.Commit)
+		v = f.repl.log.Append(a.Epoch, a.Prev, a.Point, a.Commit)
 	}
 	switch v.Kind {
 	case replica.Replace:
 		// The round conflicts with uncommitted rounds of another epoch, which must never be handed over.
-		r.truncateFrom(v.From)
-		r.submitRound(a.Point, v.Ticket, nil)
+		f.truncateFrom(v.From)
+		f.repl.submitRound(a.Point, v.Ticket, nil)
 	case replica.Accept:
-		r.submitRound(a.Point, v.Ticket, nil)
+		f.repl.submitRound(a.Point, v.Ticket, nil)
 	default:
 		s.journal.Discard()
-		r.onRoundNotAccepted(pf, v)
+		f.onRoundNotAccepted(pf, v)
 	}
-	r.advanceCommit()
+	f.repl.advanceCommit()
 	return true
 }
 
 // onRoundNotAccepted handles a round that is not written, and sends the leader a rejection if the verdict needs one.
-func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
+func (f *follower) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 	switch v.Kind {
 	case replica.Gap, replica.Stale, replica.Divergent:
 		if v.Kind == replica.Divergent && v.Reject {
-			r.logger.Error("this node's committed log differs from the leader's; "+
+			f.repl.logger.Error("this node's committed log differs from the leader's; "+
 				"replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
-				"code", protocol.CodeDivergentCommitted, "peer", r.nodeName(pf.peer), "log", r.shard.id,
-				"point", pf.appendFrame.Point, "committed", r.log.Commit())
+				"code", protocol.CodeDivergentCommitted, "peer", f.repl.nodeName(pf.peer), "log", f.shard.id,
+				"point", pf.appendFrame.Point, "committed", f.repl.log.Commit())
 		}
 		if pf.kind == frameAppend && (v.Reject || v.Kind != replica.Gap) {
-			r.peers.Reject(pf.peer, &peerwire.Reject{
-				Log: uint16(r.shard.id), Verdict: v.Kind, Epoch: pf.appendFrame.Epoch, Known: r.log.Epoch(),
-				End: r.log.End(), Instance: r.nodeInstance,
+			f.repl.peers.Reject(pf.peer, &peerwire.Reject{
+				Log: uint16(f.shard.id), Verdict: v.Kind, Epoch: pf.appendFrame.Epoch, Known: f.repl.log.Epoch(),
+				End: f.repl.log.End(), Instance: f.repl.nodeInstance,
 			})
 		}
 	default: // the other verdicts, such as a duplicate, need no response
@@ -146,64 +270,88 @@ func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 }
 
 // truncateFrom discards the uncommitted rounds from an index on, because another leader has replaced them.
-func (r *replication) truncateFrom(from replica.Index) {
-	f := &r.shard.inFlightRounds
-	if f.Len() > 0 && f.Back().repl.point.Index >= from {
-		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.shard.id, "from", from,
-			"last", f.Back().repl.point)
+func (f *follower) truncateFrom(from replica.Index) {
+	rounds := &f.shard.inFlightRounds
+	if rounds.Len() > 0 && rounds.Back().repl.point.Index >= from {
+		f.repl.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", f.shard.id,
+			"from", from, "last", rounds.Back().repl.point)
 	}
-	for f.Len() > 0 && f.Back().repl.point.Index >= from {
-		if f.Back().repl.handedOver {
-			invariant.Fail("shard.committed_never_discarded", "shard", r.shard.id, "round", f.Back().repl.point,
+	for rounds.Len() > 0 && rounds.Back().repl.point.Index >= from {
+		if rounds.Back().repl.handedOver {
+			invariant.Fail("shard.committed_never_discarded", "shard", f.shard.id, "round", rounds.Back().repl.point,
 				"from", from)
 		}
-		f.Back().repl.round.Release()
-		f.PopBack()
+		rounds.Back().repl.round.Release()
+		rounds.PopBack()
 	}
 }
 
 // sendFlushedAck reports to the leader how far the log is flushed here, unless it has already reported that.
-func (r *replication) sendFlushedAck() {
-	epoch, index := r.log.Ack()
-	if epoch == 0 || r.leader == 0 || r.catchupReceiver != nil {
+func (f *follower) sendFlushedAck() {
+	epoch, index := f.repl.log.Ack()
+	if epoch == 0 || f.leader == 0 || f.catchup != nil {
 		return
 	}
-	f := peerwire.Flushed{
-		Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.nodeInstance,
+	ack := peerwire.Flushed{
+		Log: uint16(f.shard.id), Voter: f.isVoter, Epoch: epoch, Index: index, Instance: f.repl.nodeInstance,
 	}
-	if f == r.lastAckSent {
+	if ack == f.lastAckSent {
 		return
 	}
-	if sent := f; r.peers.Flushed(r.leader, &sent) { // copy f, so that only an actual send allocates
-		r.lastAckSent = f
+	if sent := ack; f.repl.peers.Flushed(f.leader, &sent) { // copy ack, so that only an actual send allocates
+		f.lastAckSent = ack
 	}
 }
 
-// applyPeerRound updates the sequences and producer windows from a round that another node sealed. Normally the round
-// is committed. A new leader also applies the uncommitted rounds of earlier leaders, which it will commit. Applying a
-// round twice does no harm.
-func (s *Shard) applyPeerRound(r *wal.Round) {
-	var rec wal.Record
-	for i := range r.Entries {
-		e := &r.Entries[i]
-		if e.Stream.Kind == wal.Messages && s.deletedTopics.has(e.Stream.Topic) {
-			continue
-		}
-		switch e.Stream.Kind {
-		case wal.Ledger:
-			s.ledgerSeq = max(s.ledgerSeq, e.Last())
-		case wal.Metadata:
-			s.metaSeq = max(s.metaSeq, e.Last())
-		case wal.Messages:
-			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
-			p.lastAppendedSeq = max(p.lastAppendedSeq, e.Last())
-			for records := wal.Records(r.Data(e)); records.Next(&rec); {
-				if !mutant.Is("windows-forgotten") {
-					s.dedup.Replay(e.Stream, &rec)
-				}
-				p.lastTimestampMs = max(p.lastTimestampMs, rec.TimestampMs)
-			}
-		case wal.Replica:
+// resetReceiver returns the log's receiver, ready for a new transfer.
+func (f *follower) resetReceiver(floor replica.Point) *catchupReceiver {
+	c := f.catchup
+	if c == nil {
+		c = &catchupReceiver{repl: f.repl, lastStoredRound: f.shard.lastStoredRound}
+		c.saveRecoveredRounds()
+		f.discardUncommitted(floor)
+		f.shard.coord.Silence(f.shard.id)
+		f.catchup = c
+		f.shard.storeLoop.inbox.Push(storeMessage{kind: storeAbandonMetadata})
+		c.resetDamagedPartitions()
+	}
+	c.reset()
+	return c
+}
+
+// checkRequestedPositions returns an error if a partition may now end before the position in the catch-up request, so
+// that the transfer would leave a gap.
+func (f *follower) checkRequestedPositions() error {
+	if f.requestedPositions == nil { // reopening may have found damage that shortened a partition
+		return errors.New("the engine was reopened after the catch-up request")
+	}
+	now := map[peerwire.Stream]uint64{}
+	for _, p := range f.shard.nextStreamPositions() {
+		now[p.Stream] = p.Next
+	}
+	for _, p := range f.requestedPositions {
+		if wal.StreamKind(p.Stream.Kind) == wal.Messages && now[p.Stream] < p.Next {
+			return fmt.Errorf("%v was found corrupt after the catch-up request", streamID(p.Stream))
 		}
 	}
+	return nil
+}
+
+// discardUncommitted drops every round that is not known to be committed. floor is a committed log position that the
+// caller has persisted; see replica.Log.SetFloor.
+func (f *follower) discardUncommitted(floor replica.Point) {
+	f.dropIncoming()
+	f.shard.journal.Discard()
+	commit := f.repl.log.Commit()
+	f.truncateFrom(commit + 1)
+	e, _ := f.repl.log.EpochAt(commit)
+	nodes := append([]replica.NodeID{f.repl.self}, f.repl.peerIDs...)
+	log, err := replica.NewLog(f.repl.self, nodes, replica.Point{Epoch: e, Index: commit}, nil)
+	if err != nil {
+		f.shard.fail(err)
+		return
+	}
+	log.Fence(max(f.repl.minAcceptedEpoch, f.repl.log.Epoch()))
+	log.SetFloor(floor)
+	f.repl.log, f.leader = log, 0
 }

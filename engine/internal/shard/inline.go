@@ -142,7 +142,7 @@ func (s *Shard) waitForWork(next time.Duration) (err error) {
 
 // allowsInlineTurns reports whether other threads may run turns during the sleep that the shard is about to begin.
 func (s *Shard) allowsInlineTurns() bool {
-	if !s.supportsInlineTurns() || s.mustPoll() || (s.repl != nil && !s.repl.inSteadyState()) {
+	if !s.supportsInlineTurns() || s.mustPoll() || (s.repl != nil && !s.repl.role.inSteadyState()) {
 		return false
 	}
 	_, bytes := s.journal.Gathered()
@@ -235,7 +235,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 	}
 	if wrote {
 		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
-		l.followerBacklogDetector.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
+		l.followerBacklogDetector.addInlineWrite(waited && s.repl != nil && !s.repl.leads())
 	}
 	if len(l.queuedOps) > 0 {
 		l.delegatedWriteCount.Add(1)
@@ -250,12 +250,12 @@ func (s *Shard) inlineTurn() (wake bool) {
 // returns true if there is nothing to write.
 func (s *Shard) mayWriteInline() bool {
 	_, bytes := s.journal.Gathered()
-	switch {
-	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.inSteadyState()):
+	switch f := s.repl.follower(); {
+	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.role.inSteadyState()):
 		return false
 	case s.writesBehind:
 		return true // the turn does not wait for the write
-	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
+	case bytes == 0 && (f == nil || f.incomingRounds.Len() == 0):
 		return true // there is nothing to write
 	}
 	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inlineState.followerBacklogDetector.inlineSuspended()

@@ -21,7 +21,8 @@ func followerShard(t *testing.T) *Shard {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	s.repl = &replication{shard: s, log: log, leader: 2}
+	s.repl = &replication{shard: s, log: log, history: newHistory(s, 0)}
+	s.repl.role = newFollower(s.repl, noLeaderRefusal)
 	return s
 }
 
@@ -57,14 +58,14 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 		"shard.store_after_flush":    func(s *Shard) { s.sendToStore(&wal.Round{Number: 1}) },
 		"store.request_handled":      func(s *Shard) { s.storeLoop.changeFiles(storeMessage{kind: storeRead}) },
 		"shard.handover_in_order": func(s *Shard) {
-			s.repl.historyStartIndex = 3
-			s.repl.history.Push(historyRound{})
+			s.repl.history.startIndex = 3
+			s.repl.history.stored.Push(historyRound{})
 			s.inFlightRounds.Push(committedRound(5))
 			s.repl.advanceCommit()
 		},
 		"shard.commit_never_decreases": func(s *Shard) {
-			s.repl.historyStartIndex = 6
-			s.repl.history.Push(historyRound{})
+			s.repl.history.startIndex = 6
+			s.repl.history.stored.Push(historyRound{})
 			s.repl.advanceCommit()
 		},
 		"shard.rounds_contiguous": func(s *Shard) {
@@ -74,7 +75,7 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 		"shard.committed_never_discarded": func(s *Shard) {
 			s.repl.logger = s.log
 			s.inFlightRounds.Push(committedRound(5))
-			s.repl.truncateFrom(5)
+			s.repl.follower().truncateFrom(5)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -44,7 +44,7 @@ func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 // node whose disk has failed is not reopened, so it would otherwise keep and save the outdated producer windows.
 func TestReplication_StepDownRollsBackUncommittedDedupState(t *testing.T) {
 	s := bareShard(new(time.Duration))
-	r := &replication{shard: s, leading: true}
+	r := &replication{shard: s, role: &leader{}}
 	key := producer.Key{Stream: partitionStream(1, 0), ProducerID: 7}
 	var w *producer.Window
 	for pseq := uint64(1); pseq <= 10; pseq++ {

@@ -1,11 +1,63 @@
 package shard
 
 import (
+	"sync"
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// The peer transport calls the methods in this file. The shard takes ownership of bulk frames and of payloads. It
+type frameKind uint8
+
+const (
+	frameAppend  frameKind = iota // a round or probe from the leader
+	frameFetched                  // a round that this node fetched to complete its log before leading
+	frameFlushed                  // a follower's acknowledgement
+	frameReject                   // a follower's refusal
+	frameCatchup                  // a part of a bulk catch-up
+)
+
+// peerFrame is a frame from another node on its way to a shard. It is pooled, and owns its payload.
+type peerFrame struct {
+	kind         frameKind
+	peer         replica.NodeID
+	appendFrame  peerwire.Append
+	flushedFrame peerwire.Flushed
+	rejectFrame  peerwire.Reject
+	bulkFrame    peerwire.BulkFrame
+	payload      peerwire.Payload
+	arrivedAt    time.Duration // set only for a frameFlushed
+}
+
+var framePool = sync.Pool{New: func() any { return new(peerFrame) }}
+
+func newFrame(kind frameKind, from replica.NodeID, payload peerwire.Payload) *peerFrame {
+	pf := framePool.Get().(*peerFrame)
+	pf.kind, pf.peer, pf.payload = kind, from, payload
+	return pf
+}
+
+func (pf *peerFrame) recycle() {
+	*pf = peerFrame{}
+	framePool.Put(pf)
+}
+
+func (pf *peerFrame) releaseAndRecycle() {
+	if pf.payload != nil {
+		pf.payload.Release()
+	}
+	pf.recycle()
+}
+
+func (pf *peerFrame) payloadData() []byte {
+	if pf.payload == nil {
+		return nil
+	}
+	return pf.payload.Bytes()
+}
+
+// The peer transport calls the methods below. The shard takes ownership of bulk frames and of payloads. It
 // copies all other frames. If a method's result inline is true, the shard was not woken, and the caller must call
 // Set.RunInline soon.
 
@@ -61,13 +113,7 @@ func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
 // OnPeerConnected resends the rounds or the acknowledgement that may have been lost with the previous connection to a
 // peer.
 func (s *Shard) OnPeerConnected(peer replica.NodeID) {
-	s.post(func() {
-		if r := s.repl; r.leading {
-			r.log.Resend(peer)
-		} else if peer == r.leader {
-			r.lastAckSent = peerwire.Flushed{}
-		}
-	})
+	s.post(func() { s.repl.role.onPeerConnected(peer) })
 }
 
 // OnPeerWritable resumes sending after a connection to a peer was full. Only the bulk connection needs that. On the

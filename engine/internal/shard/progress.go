@@ -14,7 +14,7 @@ type sharedProgress struct {
 	mu          sync.Mutex
 	logProgress replica.Progress
 	changed     bool  // logProgress has changed since the last call of CopyLogProgress
-	sealedBytes int64 // a copy of replication.sealedBytes
+	sealedBytes int64 // a copy of history.sealedBytes
 	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
 	writingSince time.Duration
 	// hasUnsealedRecords is set while accepted records are not in a sealed round yet. It is set without mu, and cleared
@@ -83,7 +83,7 @@ func (r *replication) exposeProgress() {
 	r.log.Progress(p)
 	for i := range p.Peers {
 		q := &p.Peers[i]
-		q.LagBytes = r.logBytesAfter(q.Flushed)
+		q.LagBytes = r.history.logBytesAfter(q.Flushed)
 	}
 	writingSince := time.Duration(0)
 	if f := &r.shard.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
@@ -95,7 +95,7 @@ func (r *replication) exposeProgress() {
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.writingSince, g.sealedBytes = writingSince, r.sealedBytes
+	g.writingSince, g.sealedBytes = writingSince, r.history.sealedBytes
 	g.hasUnsealedRecords.Store(gathered > 0)
 	if sameProgress(p, &g.logProgress) {
 		return

@@ -108,7 +108,7 @@ func (s *Shard) appendBacklogs() {
 
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
 func (s *Shard) appendProposal(p *proposal) bool {
-	if s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
+	if s.failure.Load() != nil || (s.repl != nil && !s.repl.leads()) {
 		return true // the record is dropped; the engine reports the cause to the coordinator
 	}
 	if p.stream.Kind == wal.Messages {
@@ -420,7 +420,7 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 func (s *Shard) publishRefusal() *port.Refusal {
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
-		f = s.repl.clusterPublishRefusal()
+		f = s.repl.role.publishRefusal()
 	}
 	if f == nil && s.coord.Fenced() {
 		return fencedRefusal

@@ -72,10 +72,10 @@ var (
 // HandleBehindNotice handles a notice that the leader no longer has in memory the rounds that this log needs next. If
 // the log really lacks those rounds, it calls the callback behind.
 func (s *Shard) HandleBehindNotice(b *peerwire.Behind, behind func()) {
-	s.post(func() {
+	s.repl.postToFollower(func(f *follower) {
 		// If the log already has b.Base, the leader has missed the last acknowledgement and sends no rounds until it
-		// gets one. Forgetting lastAckSent makes this node send the acknowledgement again.
-		s.repl.lastAckSent = peerwire.Flushed{}
+		// gets one.
+		f.repeatAck()
 		if s.repl.log.Behind(b.Epoch, b.Base) {
 			behind()
 		}
@@ -85,9 +85,9 @@ func (s *Shard) HandleBehindNotice(b *peerwire.Behind, behind func()) {
 // CollectCatchupPositions calls send with the sequence at which each stream would continue in a catch-up. It discards
 // nothing.
 func (s *Shard) CollectCatchupPositions(send func([]peerwire.Position)) {
-	s.post(func() {
-		s.repl.requestedPositions = s.nextStreamPositions()
-		send(s.repl.requestedPositions)
+	s.repl.postToFollower(func(f *follower) {
+		f.requestedPositions = s.nextStreamPositions()
+		send(f.requestedPositions)
 	})
 }
 
@@ -111,33 +111,23 @@ func (s *Shard) BeginCatchup(
 	positions func([]peerwire.Position), done func(error),
 ) {
 	s.post(func() {
-		r := s.repl
-		if r.leading {
+		f := s.repl.follower()
+		if f == nil {
 			done(errBecameLeader)
 			return
 		}
-		f := r.resetReceiver(floor)
-		f.peer, f.transfer, f.ignoreFullDisk, f.onTransferEnded = from, t, small, done
+		c := f.resetReceiver(floor)
+		c.peer, c.transfer, c.ignoreFullDisk, c.onTransferEnded = from, t, small, done
 		if positions != nil {
-			f.refill = &localRefill{receiver: f, onRefillEnded: func() { positions(s.nextStreamPositions()) }}
-		} else if err := r.checkRequestedPositions(); err != nil {
-			f.fail(err)
+			c.refill = &localRefill{receiver: c, onRefillEnded: func() { positions(s.nextStreamPositions()) }}
+		} else if err := f.checkRequestedPositions(); err != nil {
+			c.fail(err)
 		}
 	})
 }
 
-// resetReceiver returns the log's receiver, ready for a new transfer.
-func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
-	f := r.catchupReceiver
-	if f == nil {
-		f = &catchupReceiver{repl: r, lastStoredRound: r.shard.lastStoredRound}
-		f.saveRecoveredRounds()
-		r.discardUncommitted(floor)
-		r.shard.coord.Silence(r.shard.id)
-		r.catchupReceiver = f
-		r.shard.storeLoop.inbox.Push(storeMessage{kind: storeAbandonMetadata})
-		f.resetDamagedPartitions()
-	}
+// reset prepares the receiver for a new transfer.
+func (f *catchupReceiver) reset() {
 	f.dropFrames()
 	f.partialSnapshots = map[uint8][]byte{}
 	f.receivedPartCount, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsDiskSpace, f.err =
@@ -146,7 +136,6 @@ func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	for i := range f.payloadBytesPerRound.Len() {
 		*f.payloadBytesPerRound.At(i) = 0 // those bytes belong to the previous transfer
 	}
-	return f
 }
 
 // saveRecoveredRounds preserves the messages of rounds that the catch-up is about to discard, by having the store copy
@@ -168,43 +157,6 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 			s.storeLoop.segmentStore.KeepPending(&records, func() { s.post(func() { f.pendingStoreRequestCount-- }) })
 		})
 	}
-}
-
-// checkRequestedPositions returns an error if a partition may now end before the position in the catch-up request, so
-// that the transfer would leave a gap.
-func (r *replication) checkRequestedPositions() error {
-	if r.requestedPositions == nil { // reopening may have found damage that shortened a partition
-		return errors.New("the engine was reopened after the catch-up request")
-	}
-	now := map[peerwire.Stream]uint64{}
-	for _, p := range r.shard.nextStreamPositions() {
-		now[p.Stream] = p.Next
-	}
-	for _, p := range r.requestedPositions {
-		if wal.StreamKind(p.Stream.Kind) == wal.Messages && now[p.Stream] < p.Next {
-			return fmt.Errorf("%v was found corrupt after the catch-up request", streamID(p.Stream))
-		}
-	}
-	return nil
-}
-
-// discardUncommitted drops every round that is not known to be committed. floor is a committed log position that the
-// caller has persisted; see replica.Log.SetFloor.
-func (r *replication) discardUncommitted(floor replica.Point) {
-	r.dropIncoming()
-	r.shard.journal.Discard()
-	commit := r.log.Commit()
-	r.truncateFrom(commit + 1)
-	e, _ := r.log.EpochAt(commit)
-	nodes := append([]replica.NodeID{r.self}, r.peerIDs...)
-	log, err := replica.NewLog(r.self, nodes, replica.Point{Epoch: e, Index: commit}, nil)
-	if err != nil {
-		r.shard.fail(err)
-		return
-	}
-	log.Fence(max(r.minAcceptedEpoch, r.epoch))
-	log.SetFloor(floor)
-	r.log, r.epoch, r.leader = log, 0, 0
 }
 
 // nextStreamPositions returns each stream's next sequence. 0 marks a damaged partition, which a catch-up rebuilds from

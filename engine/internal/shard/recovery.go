@@ -5,10 +5,8 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/dedupsnap"
-	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
-	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -152,22 +150,22 @@ func (s *Shard) JoinCluster(
 	}
 	r := &replication{
 		shard: s, self: c.Self, log: log, peers: c.Peers, nodeName: c.NodeName, logger: s.log,
-		notLeaderRefusal: port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
-		commitWindow: fairqueue.NewCommitWindow(s.cfg.FullRoundBytes),
+		history: newHistory(s, history),
 	}
+	r.role = newFollower(r, noLeaderRefusal)
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
-	r.followers, r.flushLatencyEstimators =
-		make([]followerState, len(r.peerIDs)), make([]flushLatencyEstimator, len(c.Nodes))
+	r.flushLatencyEstimators = make([]flushLatencyEstimator, len(c.Nodes))
 	for _, id := range r.peerIDs {
-		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.publishTimer.stats.Follower(r.nodeName(id))})
+		r.ackLatencies = append(r.ackLatencies, s.publishTimer.stats.Follower(r.nodeName(id)))
 	}
 	// These rounds are on disk but not known to be committed. They stay in flight until a leader commits or replaces
 	// them.
 	for i, round := range rec.Pending {
-		r.sealedBytes += int64(round.Bytes())
+		r.history.sealedBytes += int64(round.Bytes())
 		s.inFlightRounds.Push(pendingRound{number: round.Number, repl: replicaRound{
-			round: round, point: points[i], cumulativeBytes: r.sealedBytes, flushed: true, recoveredUncommitted: true,
+			round: round, point: points[i], cumulativeBytes: r.history.sealedBytes,
+			flushed: true, recoveredUncommitted: true,
 		}})
 	}
 	rec.Pending = nil

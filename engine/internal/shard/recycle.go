@@ -102,7 +102,7 @@ func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
 // waiting.
 func (r *topicIDRecycler) advanceAnnouncement() {
 	s := r.shard
-	if r.phase == announceIdle || s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
+	if r.phase == announceIdle || s.failure.Load() != nil || (s.repl != nil && !s.repl.leads()) {
 		r.phase = announceIdle
 		return
 	}

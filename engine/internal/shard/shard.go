@@ -278,7 +278,7 @@ func (s *Shard) refuseLeftoverInbox() {
 	s.inbox.Close()
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
-		f = s.repl.clusterPublishRefusal()
+		f = s.repl.role.publishRefusal()
 	}
 	if f == nil {
 		f = port.NewRefusal(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
@@ -369,7 +369,7 @@ const blockedWorkPollInterval = 2 * time.Millisecond
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
 	return s.closing || s.topicIDRecycler.phase != announceIdle || !s.publishBacklog.Empty() || s.proposals.Len() > 0 ||
-		s.atomicWriteBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
+		s.atomicWriteBacklog.Len() > 0 || (s.repl != nil && s.repl.role.awaitsJournal())
 }
 
 func (s *Shard) hasNoPendingWork() bool {
@@ -409,7 +409,7 @@ func (s *Shard) drainInbox() {
 				s.ensurePartition(m.topic, m.partition).quarantineErrorText = quarantinedText
 			}
 		case msgPeerFrame:
-			s.repl.handleFrame(m.frame)
+			s.repl.role.handleFrame(m.frame)
 		case msgClose:
 			s.closing = true
 		}

@@ -112,7 +112,7 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 	// follower is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds
 	// that are still in memory.
 	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.bytesPerRunFile &&
-		(s.repl == nil || now >= s.repl.historyPinnedUntil) &&
+		(s.repl == nil || !s.repl.history.hasPin(now)) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
@@ -157,64 +157,4 @@ func (set Set) shareDeviceCounters() {
 // full. This node needs the other half to start, lead and serve reads.
 func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
 	return r.shard.freeDiskBytes() < int64(bytes)-r.shard.cfg.DiskReserveBytes/2
-}
-
-// wouldAcceptRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It
-// also refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
-func (r *replication) wouldAcceptRound(pf *peerFrame) bool {
-	epoch, _ := r.log.Ack()
-	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.appendFrame.Point)
-}
-
-const (
-	// diskFullQuorumWait is how long a follower without disk space waits to hear that the others have committed a
-	// round.
-	diskFullQuorumWait = 500 * time.Millisecond
-	// maxDiskFullQuorumWait replaces diskFullQuorumWait if the others have committed the waiting round but not the
-	// later ones. It is long enough to rule out a lost heartbeat.
-	maxDiskFullQuorumWait = 5 * time.Second
-)
-
-// mustWaitForDiskSpace reports whether the first incoming round, which has messages, must wait for disk space. It also
-// tracks how long the leader's commit index has not advanced.
-//
-// The round waits as long as the other nodes commit without this one. If their commits stop, they may need this node
-// for a quorum, for example because all disks filled up at once or the third node is down. The rounds received so far
-// are then written despite the lack of space. They fit in the journal, and by then the leader refuses new publishes.
-func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
-	i, now, committed := pf.appendFrame.Point.Index, r.shard.cfg.Now(), r.log.LeaderCommitted()
-	switch {
-	case !r.wouldAcceptRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadData())):
-		return false
-	case pf.kind == frameFetched:
-		return true // keep waiting; another node with disk space can lead instead
-	case i <= r.quorumNeedsUpToIndex:
-		return false
-	case !r.awaitsDiskSpace || committed != r.lastSeenLeaderCommit || committed >= r.highestOfferedIndex:
-		// The wait has just begun, or the others are committing without this node: restart the timer.
-		r.leaderCommitSeenAt, r.lastSeenLeaderCommit = now, committed
-	case now-r.leaderCommitSeenAt >= diskFullQuorumWait && i > committed,
-		now-r.leaderCommitSeenAt >= maxDiskFullQuorumWait:
-		r.quorumNeedsUpToIndex = max(i, r.highestOfferedIndex)
-		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node",
-			logevent.FullDiskNeededForQuorum.Attr(),
-			"log", r.shard.id, "from", i, "to", r.quorumNeedsUpToIndex, "committed", committed)
-		return false
-	}
-	return true
-}
-
-// maybeHoldForSpace reports whether the round that was just received from a peer must wait for disk space. If so, it
-// sets awaitsDiskSpace.
-func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
-	if !r.shard.diskNearlyFull() || !r.shard.journal.GatheredMessages() || !r.mustWaitForDiskSpace(pf) {
-		return false
-	}
-	if !r.awaitsDiskSpace {
-		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(),
-			"log", r.shard.id, "from", pf.appendFrame.Point)
-		r.awaitsDiskSpace = true
-	}
-	r.log.Doubt() // this log lacks rounds that the others commit
-	return true
 }

@@ -69,7 +69,8 @@ func (s *Shard) mustPauseBulkWrites() bool {
 		}
 		unwritten += unflushed // they stay in memory until their writeback too
 	}
-	return unwritten > s.cfg.MaxWritebackLagBytes || (s.repl != nil && s.repl.mustThrottlePublishes())
+	l := s.repl.leader()
+	return unwritten > s.cfg.MaxWritebackLagBytes || (l != nil && l.mustThrottlePublishes())
 }
 
 // appendAtomicWrites appends or refuses writes until one has to wait.
@@ -112,8 +113,8 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	switch {
 	case err == nil:
 		_, after := s.journal.Gathered()
-		if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
-			s.repl.throttleBucket.Take(after - before)
+		if l := s.repl.leader(); l != nil {
+			l.chargeThrottle(after - before)
 		}
 		if q := &s.atomicWriteBacklog; q.paused && !w.AllowOnFullDisk {
 			q.lightBytesInPause += after - before
