@@ -50,21 +50,20 @@ func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness
 }
 
 // join configures the nodes as a cluster.
-func (r *runner) join(nodes harness.Nodes) (err error) {
-	addrs := make([]string, len(nodes))
-	for i, n := range nodes {
-		addrs[i] = n.PeerAddr
-		if r.target != nil && r.target.peerProxy != nil {
-			addrs[i], err = r.target.peerProxy(n.PeerAddr)
-			if err != nil {
-				return err
-			}
+func (r *runner) join(nodes harness.Nodes) error {
+	var errs []error
+	via := func(from, to int, addr string) string {
+		if r.target == nil || r.target.peerProxy == nil {
+			return addr
 		}
+		proxy, err := r.target.peerProxy(from, to, addr)
+		errs = append(errs, err)
+		return proxy
 	}
 	for i := range nodes {
-		nodes.Join(i, func(_, to int, _ string) string { return addrs[to] })
+		nodes.Join(i, via)
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // launch starts the nodes that are not running, and waits until all are healthy.

@@ -49,6 +49,9 @@ var rowInventory = []inventoryEntry{
 	{"cluster-single", "One publish at a time on three nodes, with and without peer_tls."},
 	{"cluster-backlog-*", "A backlog on three nodes, by default and from the leader only. An idle leader serves both."},
 	{"model-*", "Eight publishers on one shard or eight, on three nodes with a modelled device."},
+	{"links-*-loopback", "One shard or four on three nodes: one producer at full speed, or delivery of 1,000 messages/s."},
+	{"links-rate-*", "That producer, with nodes 2 ms apart and 80 Mbit/s for each connection or in total."},
+	{"links-quiet-*", "A quiet topic over those links, while four producers fill a topic on another shard."},
 	{"fault-*-disk-*", "One of three disks stalls for 150 ms in every second, or 15 ms in every 200. It needs root."},
 	{"fault-leader-device", "The leader's device stops for 10 s. It needs root."},
 	{"fault-*-pause", "One of three processes is paused for 3 s."},
@@ -93,6 +96,7 @@ func WriteInventory(w io.Writer) error {
 	b.WriteString("Rows, for ROWS= or --rows\n")
 	describe(&b, rowInventory, VersusRows())
 	b.WriteString("\nROWS=deployed selects\n" + nameLines(DeployedRows()))
+	b.WriteString("\nROWS=links selects the rows that start with links-.\n")
 	b.WriteString("\nROWS=faults selects the rows that start with fault-. A * in a name matches any text.\n")
 	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))
 	b.WriteString("\nWorkloads, for --workloads\n")

@@ -67,11 +67,13 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 // pageSections returns the sections for which a run has results.
 func pageSections(env *Environment, list []*group) []pageSection {
 	faults, list := splitFaults(list)
+	links, list := splitLinks(list)
 	tail, others := splitTail(list)
-	return slices.Concat(tailSections(env, tail), faultSections(env, faults), shortRunSections(env, others))
+	return slices.Concat(tailSections(env, tail), faultSections(env, faults), linkSections(env, links),
+		shortRunSections(env, others))
 }
 
-// shortRunSections returns the sections that come neither from the long run nor from FaultRows.
+// shortRunSections returns the sections that do not come from the long run, FaultRows or LinkRows.
 func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
 	add := func(name, text string) {
 		sections = append(sections, pageSection{name: name, text: text})

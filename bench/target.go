@@ -29,8 +29,8 @@ type target struct {
 	settings map[string]any
 	// model selects Config.Model.
 	model bool
-	// peerProxy, if set, returns the address at which other nodes reach a node's peer port.
-	peerProxy func(addr string) (string, error)
+	// peerProxy, if set, returns the address at which node from reaches node to, whose peer port is addr.
+	peerProxy func(from, to int, addr string) (string, error)
 }
 
 // with returns a copy of a mortard target with additional settings.

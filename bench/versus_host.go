@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
+	"github.com/mortarmq/mortarmq/internal/shapedlink"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -41,11 +42,16 @@ type hostKey struct {
 	peerRoundTrip time.Duration
 	// faults marks the host of FaultRows.
 	faults bool
+	// links is set for the hosts of LinkRows.
+	links linkKind
 }
 
 func (k hostKey) String() string {
 	if k.faults {
 		return k.broker + "-faults"
+	}
+	if k.links != "" {
+		return k.broker + "-links-" + string(k.links)
 	}
 	if k.peerRoundTrip > 0 {
 		return fmt.Sprint(k.broker, "-", k.nodes, "-", k.peerRoundTrip)
@@ -63,6 +69,8 @@ type host struct {
 	// tls is for the clients of a host with a certificate.
 	tls   *tls.Config
 	model bool
+	// network is set if shaped links connect the nodes.
+	network *shapedlink.Network
 	// failed is set when a trial fails. The host is then stopped after the row.
 	failed bool
 	// backlogs has, by row, the stored messages that all of a cluster's systems read.
@@ -95,7 +103,7 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	}
 	if key.faults && checkDiskStalls() == nil {
 		if err := h.mountDisks(ctx, key, cfg.Versus.faultDiskMiB()); err != nil {
-			return nil, errors.Join(err, h.removeData())
+			return nil, errors.Join(err, h.cleanUp())
 		}
 	}
 	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB(), Failover: key.faults}
@@ -120,7 +128,7 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 		err = h.startMortard(ctx, cfg, key)
 	}
 	if err != nil {
-		return nil, errors.Join(err, h.removeData())
+		return nil, errors.Join(err, h.cleanUp())
 	}
 	return h, nil
 }
@@ -149,7 +157,7 @@ func (v *VersusConfig) heapMiB() int {
 }
 
 func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error {
-	release := key.broker == releaseName
+	release := strings.HasPrefix(key.broker, releaseName)
 	r := &runner{cfg: cfg, dir: h.dir, workload: Versus,
 		target: &target{release: release, model: h.model, settings: brokerSettings[key.broker]}}
 	if key.broker == tlsSystem {
@@ -160,7 +168,16 @@ func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error
 		r.target.settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
 	}
 	if key.peerRoundTrip > 0 {
-		r.target.peerProxy = func(addr string) (string, error) { return load.StartProxy(ctx, addr, key.peerRoundTrip) }
+		r.target.peerProxy = func(_, _ int, addr string) (string, error) {
+			return load.StartProxy(ctx, addr, key.peerRoundTrip)
+		}
+	}
+	if key.links.isShaped() {
+		h.network = shapedlink.New(key.links.shape())
+		r.target.peerProxy = func(from, to int, addr string) (string, error) { return h.network.Via(from, to, addr), nil }
+	}
+	if key.links != "" && !cfg.JournalForAll {
+		r.target.settings = withSmallJournals(r.target.settings)
 	}
 	m, err := r.serve(ctx, key.nodes, true)
 	if release && refusedConfiguration(err) { // the first release has no Kafka listener
@@ -188,10 +205,14 @@ func (h *host) stop() error {
 	default:
 		h.mortard.kill()
 	}
-	return h.removeData()
+	return h.cleanUp()
 }
 
-func (h *host) removeData() (err error) {
+// cleanUp removes the host's links, disks and data.
+func (h *host) cleanUp() (err error) {
+	if h.network != nil {
+		err = h.network.Close()
+	}
 	for _, disk := range h.disks {
 		err = errors.Join(err, disk.Close())
 	}

@@ -128,6 +128,9 @@ func (c *Config) steps() (steps []step) {
 			if r.tail {
 				t.rounds = tailTurns
 			}
+			if r.links != "" {
+				t.rounds = r.links.defaultRounds()
+			}
 			if r.fault != nil {
 				t.rounds = r.fault.defaultRounds()
 			}

@@ -32,6 +32,7 @@ func versusReport(list []*group) *benchreport.Report {
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
 	}
+	tables = append(tables, linkTables(list)...)
 	return &benchreport.Report{Charts: benchreport.Charts(pointsOf(lines)),
 		Tables: slices.DeleteFunc(tables, func(t benchreport.Table) bool { return len(t.Rows) == 0 })}
 }

@@ -35,6 +35,8 @@ type row struct {
 	tail bool
 	// fault is set in the rows of FaultRows.
 	fault *fault
+	// links is set in the rows of LinkRows.
+	links linkKind
 }
 
 // Rows that other code refers to.
@@ -139,7 +141,7 @@ func versusRows() []*row {
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
-	}, faultRows())
+	}, linkRows(), faultRows())
 	for _, r := range rows {
 		if r.job.Size == 0 {
 			r.job.Size = kib

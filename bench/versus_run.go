@@ -78,7 +78,7 @@ func beyondSaturation(list []*group, rate float64) bool {
 }
 
 func (r *row) hostOf(s *system) hostKey {
-	return hostKey{s.broker, max(r.nodes, 1), r.peerRoundTrip, r.fault != nil}
+	return hostKey{s.broker, max(r.nodes, 1), r.peerRoundTrip, r.fault != nil, r.links}
 }
 
 func (a *arena) stopHostsExcept(steps []step) {

@@ -42,6 +42,8 @@ const (
 	// shardsPrefix is followed by a number of shards: a power of two up to maxShards.
 	shardsPrefix = mortardName + "-shards-"
 	maxShards    = 8
+	// releaseShardsPrefix is followed by 1 or 4.
+	releaseShardsPrefix = releaseName + "-shards-"
 	// viaJava ends the names of the systems that publish through Kafka's Java producer. Their client manages topics.
 	viaJava = "-java"
 )
@@ -78,6 +80,8 @@ var systems = []*system{
 	{releaseName, releaseName, "Base", true, goClient(false)},
 	{releaseFranzSystem, releaseName, "Base, franz-go", true, franzClient(nil)},
 	{releaseJavaSystem, releaseName, "Base", true, franzClient(nil)},
+	{releaseShardsPrefix + "1", releaseShardsPrefix + "1", "Base, 1 shard", true, goClient(true)},
+	{releaseShardsPrefix + "4", releaseShardsPrefix + "4", "Base, 4 shards", true, goClient(true)},
 	{kafkaSystem, kafkaSystem, "Kafka", false, franzClient(nil)},
 	{kafkaFlushSystem, kafkaSystem, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
 	{rocketSystem, rocketSystem, "RocketMQ", false, javaClient},
@@ -137,6 +141,9 @@ var brokerSettings = map[string]map[string]any{
 	shardsPrefix + "2": {"shards": 2},
 	shardsPrefix + "4": {"shards": 4},
 	shardsPrefix + "8": {"shards": 8},
+
+	releaseShardsPrefix + "1": {"shards": 1},
+	releaseShardsPrefix + "4": {"shards": 4},
 }
 
 func floorClient(h *host, _ *row) load.Client { return load.NewFloor(h.floor.addr) }

@@ -71,6 +71,8 @@ func (e *entrant) warmUp(ctx context.Context) error {
 	switch {
 	case e.row.job.Kind == "" || e.host.floor != nil: // the row starts brokers of its own, or nothing needs it
 		return nil
+	case e.row.links.isShaped(): // the links set the speed
+		return nil
 	case e.host.model: // full speed would only fill the page cache
 		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
 	case e.row.fault != nil: // full speed would fill the small disks

@@ -104,6 +104,8 @@ func chooseRows(text string) (rows []string) {
 			rows = append(rows, bench.DeployedRows()...)
 		case "faults":
 			rows = append(rows, bench.FaultRows()...)
+		case "links":
+			rows = append(rows, bench.LinkRows()...)
 		case "tail":
 			rows = append(rows, bench.TailRows()...)
 		default:

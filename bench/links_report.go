@@ -1,0 +1,60 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/benchreport"
+)
+
+// The comparisons of LinkRows.
+var (
+	againstOneShard = comparison{"Four shards against one, on three nodes", "4 shards", "1 shard",
+		map[string]string{shardsPrefix + "4": shardsPrefix + "1"}}
+	shardsAgainstBase = comparison{"Against the base with as many shards", product, "Base",
+		map[string]string{shardsPrefix + "1": releaseShardsPrefix + "1", shardsPrefix + "4": releaseShardsPrefix + "4"}}
+)
+
+// splitLinks divides results into those of LinkRows, and the others.
+func splitLinks(list []*group) (links, others []*group) {
+	names := LinkRows()
+	for _, g := range list {
+		if slices.Contains(names, g.variant) {
+			links = append(links, g)
+		} else {
+			others = append(others, g)
+		}
+	}
+	return links, others
+}
+
+// linkTables returns the comparisons of those results that belong to LinkRows.
+func linkTables(list []*group) []benchreport.Table {
+	links, _ := splitLinks(list)
+	return []benchreport.Table{againstOneShard.table(links), shardsAgainstBase.table(links)}
+}
+
+// linkSections returns the section that LinkRows fill, if the run has any of them.
+func linkSections(env *Environment, links []*group) []pageSection {
+	if len(links) == 0 {
+		return nil
+	}
+	text := againstOneShard.table(links).Markdown()
+	if base := ratiosOnly(shardsAgainstBase.table(links)); len(base.Rows) > 0 {
+		text += "\n" + base.Title + ":\n\n" + base.Markdown()
+	}
+	var short error
+	eachResult(links, func(r *row, g *group) { short = cmp.Or(short, requireLinkTurns(r, g)) })
+	return []pageSection{{name: "links", text: text + "\n" + machineSection(env), refusal: short}}
+}
+
+// requireLinkTurns returns an error if a system has too few turns in a row, or turns that are too short for a p99.
+func requireLinkTurns(r *row, g *group) error {
+	lacksP99 := r.measuresLatency() && g.samples[0].Messages < p99Messages
+	if len(g.samples) < r.links.defaultRounds() || lacksP99 {
+		return fmt.Errorf("%s has too few or too short turns in the row %s: "+
+			"repeat the run without --quick, --rounds and --duration", g.system, r.name)
+	}
+	return nil
+}
