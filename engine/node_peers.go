@@ -20,10 +20,26 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 		n.clusterTimekeeper.sendClockReport(from)
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerConnected, from: from})
 	case peerwire.Log:
-		for _, s := range n.shards() {
+		n.LogLinkConnected(from, peerwire.LogLink{})
+	case peerwire.Bulk, peerwire.Lanes: // lost bulk requests are repeated after a timeout
+	}
+}
+
+// LogLinkConnected is like Connected for one connection of the log lane.
+func (n *Node) LogLinkConnected(from replica.NodeID, link peerwire.LogLink) {
+	for log, s := range n.shards() {
+		if link.Carries(log) {
 			s.OnPeerConnected(from)
 		}
-	case peerwire.Bulk, peerwire.Lanes: // lost bulk requests are repeated after a timeout
+	}
+}
+
+// LogLinkWritable is like Writable for one connection of the log lane.
+func (n *Node) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
+	for log, s := range n.shards() {
+		if link.Carries(log) {
+			s.OnPeerWritable(to, peerwire.Log)
+		}
 	}
 }
 

@@ -23,7 +23,7 @@ const CurrentVersion = 5
 
 // NewestVersion returns the highest version that this build supports. It is a function because the value of an exported
 // constant must not change between releases.
-func NewestVersion() uint8 { return 8 }
+func NewestVersion() uint8 { return 9 }
 
 // HeaderSumVersion is the first peer protocol version whose checksums leave out the body on a connection with TLS.
 const HeaderSumVersion = 8
@@ -115,14 +115,14 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// Lane is one of the connections between two nodes. Separate lanes avoid head-of-line blocking.
+// Lane is a class of traffic between two nodes. Lanes share no connection, which avoids head-of-line blocking.
 type Lane uint8
 
 // The lanes.
 const (
 	// Control carries the messages of replica.Node: a heartbeat must not wait behind a round.
 	Control Lane = iota
-	// Log carries APPEND, FLUSHED and REJECT.
+	// Log carries APPEND, FLUSHED and REJECT. It can have several connections; see LogLink.
 	Log
 	// Bulk carries FETCH, CATCHUP, CALL and their responses.
 	Bulk

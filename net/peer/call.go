@@ -117,7 +117,7 @@ func (q *sendQueue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bo
 		q.mu.Unlock()
 		return false
 	}
-	f := q.reserveFrameLocked(int64(peerwire.HeaderLen + len(head) + len(message)))
+	f := q.reserveFrameLocked(callStream, int64(peerwire.HeaderLen+len(head)+len(message)), nil)
 	if f == nil {
 		return false
 	}

@@ -54,10 +54,10 @@ func newDirectWriter(s *session) *directWriter {
 func (q *sendQueue) writeDirectly() bool {
 	d := q.directWriter
 	if d == nil || d.hasPartialWrite || q.writeInProgress || q.unsentBytes > maxDirectWriteBytes ||
-		len(q.pendingFrames)+len(q.pendingFlushedAcks) != 1 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 {
+		q.pending.frameCount+len(q.pendingFlushedAcks) != 1 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 {
 		return false
 	}
-	if len(q.pendingFrames) == 1 && q.pendingFrames[0].scatteredTail != nil {
+	if q.pending.frameCount == 1 && q.pending.front().scatteredTail != nil {
 		return false // such a round is rarely small
 	}
 	q.writeInProgress = true
@@ -96,12 +96,11 @@ func (d *directWriter) stageOnlyFrame(q *sendQueue) (owner peerwire.Releaser, ta
 		q.pendingFlushedAcks = q.pendingFlushedAcks[:0]
 		return nil, 0
 	}
-	f := &q.pendingFrames[0]
+	var only [1]outFrame
+	q.pending.unpin(q.pending.takeTurns(only[:0]))
+	f := &only[0]
 	d.frameBuf = append(append(d.frameBuf[:0], f.head[:f.headLen]...), f.bodyTail...)
-	owner, taken = f.bodyTailOwner, f.sizeBytes()
-	f.bodyTail, f.bodyTailOwner = nil, nil
-	q.pendingFrames = q.pendingFrames[:0]
-	return owner, taken
+	return f.bodyTailOwner, f.sizeBytes()
 }
 
 // write adds the checksum to the frame in frameBuf and makes one non-blocking write. The first n bytes must not be

@@ -20,7 +20,7 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 		waitConnected(t, nodes)
 		a, b := nodes[0], nodes[1]
 		b.rec.hold.Store(true)
-		q, payload, sent := a.links[b.id][peerwire.Log].queue, randomBytes(10_001), 0
+		q, payload, sent := a.link(b.id, peerwire.Log).queue, randomBytes(10_001), 0
 		for unfinished := false; !unfinished; {
 			sent++
 			if f := appendAt(sent); !a.Append(b.id, &f, payload, nil) {

@@ -3,9 +3,12 @@
 //
 // # Connections
 //
-// Two nodes have one connection for each lane, or class of traffic: control, log and bulk. The node with the lower id
-// dials, and redials with exponential backoff and jitter; the other accepts. Both send on every lane. A new connection
-// replaces the previous one of its lane, which the dialer has already abandoned.
+// Two nodes have separate connections for each lane, or class of traffic: control, log and bulk. Since version 9 the log
+// lane has one for each log, up to 16. The node with the lower id dials, and redials with exponential backoff and
+// jitter; the other accepts. Both send on every connection. A new connection replaces its predecessor, which the dialer
+// has already abandoned. A link is such a series of connections.
+//
+// Logs that share a connection take turns on it, and so do calls and transfers on the bulk lane (streams.go).
 //
 // A queued frame is written once or lost with its connection, which Handler.Disconnected reports. This package never
 // retransmits. Replication recovers by itself: rounds are resent from the end of the follower's log, timers repeat
@@ -13,8 +16,8 @@
 //
 // # Goroutines
 //
-// One goroutine accepts. For each lane and peer, one dials or awaits the connection and reads it, and another writes.
-// The writer sends everything queued with one writev, without copying payloads. A received payload has its own buffer,
+// One goroutine accepts. For each link, one dials or awaits the connection and reads it, and another writes.
+// The writer sends a batch of frames with one writev, without copying payloads. A received payload has its own buffer,
 // which the handler owns until it releases it; small frames are decoded in the read buffer. In steady state neither
 // side allocates for an APPEND or a FLUSHED.
 //
@@ -27,9 +30,9 @@
 //
 // A send queue is limited in bytes (Options.LogQueue, BulkQueue) and frames. It refuses frames beyond that, and the
 // sender resumes from its own memory after Handler.Writable. FLUSHED is never refused, because it replaces a queued one
-// of the same log. A lane is not read while the handler holds too many payloads (Options.Unreleased). The kernel
+// of the same log. A link is not read while the handler holds too many payloads (Options.Unreleased). The kernel
 // buffers at most 256 KiB of unsent bytes for a connection. So a slow or stopped peer costs bounded memory, and delays
-// only its own lane.
+// only its own link.
 //
 // # Handshake
 //
@@ -45,8 +48,10 @@
 //
 //	 0     1     2     3   4         6       8        10    12               28              60
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
-//	|min  |max  |lane | 0 |from u16 |to u16 |logs u16|level|cluster 16 bytes|nonce 32 bytes |
+//	|min  |max  |lane |idx|from u16 |to u16 |logs u16|level|cluster 16 bytes|nonce 32 bytes |
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
+//
+// idx numbers the connections of the log lane from version 9 on, and is otherwise 0.
 //
 // level is two bytes: the feature level that the node has persisted, and the highest that it supports. The first
 // release sends zeros.

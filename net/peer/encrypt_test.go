@@ -211,7 +211,7 @@ func TestTLS_PlainDialerGetsTheReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Log); !errors.Is(err, ErrPlain) || !strings.Contains(err.Error(), "peer_tls") {
+	if _, err := nodes[0].dialHandshake(conn, 2, linkID{lane: peerwire.Log}); !errors.Is(err, ErrPlain) || !strings.Contains(err.Error(), "peer_tls") {
 		t.Errorf("the caller is told %v", err)
 	}
 }
@@ -251,7 +251,7 @@ func TestTLS_AStoppingNodeIsNotTakenForAnOlderOne(t *testing.T) {
 	// Several restarts do not add up.
 	for range 2 * tlsHangUpsBeforeHint {
 		for _, want := range []error{errPeerClosed, syscall.ECONNREFUSED} {
-			if _, err := tr.links[2][peerwire.Control].dial(t.Context()); !errors.Is(err, want) || strings.Contains(err.Error(), "TLS") {
+			if _, err := tr.link(2, peerwire.Control).dial(t.Context()); !errors.Is(err, want) || strings.Contains(err.Error(), "TLS") {
 				t.Fatalf("got %v, want %v", err, want)
 			}
 			stopped = !stopped

@@ -136,7 +136,7 @@ func TestTransport_FlushedOfTheSameLogReplaceEachOther(t *testing.T) {
 			t.Errorf("%+v, %v", f, err)
 		}
 	}
-	q.finishBatch(0)
+	q.finishBatch(&b, 0)
 	q.takeBatch(&b)
 	if !b.empty() {
 		t.Errorf("%d frames are sent twice", len(b.controlFrames))

@@ -69,7 +69,7 @@ func newRefusal(code uint16, format string, args ...any) error {
 type authenticatedConn struct {
 	conn          net.Conn
 	from          replica.NodeID
-	lane          peerwire.Lane
+	link          linkID
 	peer          Peer
 	checksumSeeds struct{ in, out uint64 } // seeds of the checksums
 
@@ -78,8 +78,8 @@ type authenticatedConn struct {
 
 // hello is the body of a HELLO or CHALLENGE, in which a node describes itself. The proofs are computed over raw.
 type hello struct {
-	minVersion, maxVersion        uint8 // of a CHALLENGE: the chosen version, twice
-	lane                          peerwire.Lane
+	minVersion, maxVersion uint8 // of a CHALLENGE: the chosen version, twice
+	linkID
 	from, to                      replica.NodeID
 	logCount                      uint16
 	featureLevel, maxFeatureLevel uint8
@@ -91,7 +91,7 @@ type hello struct {
 // encode encodes h into h.encoded, with a fresh nonce.
 func (h *hello) encode() {
 	b := make([]byte, 0, helloLen)
-	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), 0)
+	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), h.index)
 	b = binary.BigEndian.AppendUint16(b, uint16(h.from))
 	b = binary.BigEndian.AppendUint16(b, uint16(h.to))
 	b = binary.BigEndian.AppendUint16(b, h.logCount)
@@ -112,7 +112,8 @@ func (h *hello) decode(k peerwire.Kind, raw []byte) error {
 		return fmt.Errorf("%v: %w", k, err)
 	}
 	*h = hello{
-		minVersion: raw[0], maxVersion: raw[1], lane: peerwire.Lane(raw[2]), featureLevel: raw[10], maxFeatureLevel: raw[11],
+		minVersion: raw[0], maxVersion: raw[1], linkID: linkID{peerwire.Lane(raw[2]), raw[3]},
+		featureLevel: raw[10], maxFeatureLevel: raw[11],
 		from: replica.NodeID(binary.BigEndian.Uint16(raw[4:])), to: replica.NodeID(binary.BigEndian.Uint16(raw[6:])),
 		logCount: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clientAddrs: clients, encoded: raw,
 	}
@@ -146,11 +147,14 @@ func checksumSeed(secret []byte, label string, hello, challenge []byte) uint64 {
 }
 
 // dialHandshake performs the dialer's side of the mutual authentication.
-func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwire.Lane) (*authenticatedConn, error) {
-	me, secret := t.opt.Identity(), t.secretFor(conn)
+func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, link linkID) (*authenticatedConn, error) {
+	me, secret := t.identity(), t.secretFor(conn)
 	h := hello{
-		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
+		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, linkID: link, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
 		featureLevel: me.Level, maxFeatureLevel: me.MaxLevel, clientAddrs: t.addrs.Load().clients,
+	}
+	if link.index > 0 { // an older node ignores the index, and would replace its only connection of the lane
+		h.minVersion = peerwire.LogLinksVersion
 	}
 	h.encode()
 	if err := writeHandshake(conn, peerwire.KindHello, h.encoded); err != nil {
@@ -184,7 +188,7 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	if err := t.checkCompatible(me, &c); err != nil {
 		return nil, err
 	}
-	a := &authenticatedConn{conn: conn, from: to, lane: lane, peer: c.toPeer(conn, c.minVersion)}
+	a := &authenticatedConn{conn: conn, from: to, link: link, peer: c.toPeer(conn, c.minVersion)}
 	a.checksumSeeds.out = checksumSeed(secret, labelDialerChecksums, h.encoded, c.encoded)
 	a.checksumSeeds.in = checksumSeed(secret, labelAcceptorChecksums, h.encoded, c.encoded)
 	return a, nil
@@ -271,15 +275,15 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 		return nil, newRefusal(refusedWrongNode, "node %s connected, but the peers of node %s don't name it: give all nodes the same peers", t.nodeName(h.from), t.nodeName(t.opt.Self))
 	case h.from > t.opt.Self:
 		return nil, newRefusal(refusedWrongNode, "node %s dialed node %s, but only the node with the lower id dials", t.nodeName(h.from), t.nodeName(t.opt.Self))
-	case h.lane >= peerwire.Lanes:
-		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.nodeName(h.from), h.lane)
+	case !h.existsIn(version):
+		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.nodeName(h.from), h.linkID)
 	}
 	if _, ok := conn.(*encryptedConn); !ok && t.opt.TLS {
 		return nil, newRefusal(refusedPlaintext, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS unless it runs an older version",
 			t.nodeName(h.from), t.nodeName(t.opt.Self), t.nodeName(h.from))
 	}
-	me, secret := t.opt.Identity(), t.secretFor(conn)
-	c := hello{minVersion: version, maxVersion: version, lane: h.lane, from: t.opt.Self, to: h.from, logCount: me.Logs, cluster: me.Cluster, featureLevel: me.Level, maxFeatureLevel: me.MaxLevel}
+	me, secret := t.identity(), t.secretFor(conn)
+	c := hello{minVersion: version, maxVersion: version, linkID: h.linkID, from: t.opt.Self, to: h.from, logCount: me.Logs, cluster: me.Cluster, featureLevel: me.Level, maxFeatureLevel: me.MaxLevel}
 	c.encode()
 	if err := writeHandshake(conn, peerwire.KindChallenge, c.encoded); err != nil {
 		return nil, err
@@ -298,7 +302,7 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 	if err := writeHandshake(conn, peerwire.KindWelcome, mine[:]); err != nil {
 		return nil, err
 	}
-	a := &authenticatedConn{conn: conn, from: h.from, lane: h.lane, peer: h.toPeer(conn, version), clientAddrs: h.clientAddrs}
+	a := &authenticatedConn{conn: conn, from: h.from, link: h.linkID, peer: h.toPeer(conn, version), clientAddrs: h.clientAddrs}
 	a.checksumSeeds.out = checksumSeed(secret, labelAcceptorChecksums, h.encoded, c.encoded)
 	a.checksumSeeds.in = checksumSeed(secret, labelDialerChecksums, h.encoded, c.encoded)
 	return a, nil

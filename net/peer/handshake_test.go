@@ -48,7 +48,7 @@ func TestHandshake_RefusesNodesThatDoNotBelongTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = conn.Close() }()
-			if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Log); !errors.Is(err, c.want) {
+			if _, err := nodes[0].dialHandshake(conn, 2, linkID{lane: peerwire.Log}); !errors.Is(err, c.want) {
 				t.Errorf("the caller is told %v", err)
 			}
 			await.True(t, "the dialing node logs it", func() bool {
@@ -159,7 +159,7 @@ func TestHandshake_ReplayIsRefused(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 		spy := &recordedConn{Conn: conn}
-		if _, err := nodes[0].dialHandshake(spy, 2, peerwire.Log); err != nil {
+		if _, err := nodes[0].dialHandshake(spy, 2, linkID{lane: peerwire.Log}); err != nil {
 			t.Fatal(err)
 		}
 		return spy.said.Bytes()
@@ -208,14 +208,14 @@ func TestHandshake_ReflectedProofIsRefused(t *testing.T) {
 	defer func() { _, _ = ours.Close(), theirs.Close() }()
 	result := make(chan error, 1)
 	go func() {
-		_, err := nodes[0].dialHandshake(ours, 2, peerwire.Log)
+		_, err := nodes[0].dialHandshake(ours, 2, linkID{lane: peerwire.Log})
 		result <- err
 	}()
 	said, err := readHandshake(theirs, peerwire.KindHello)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hello{minVersion: 4, maxVersion: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
+	h := hello{minVersion: 4, maxVersion: 4, linkID: linkID{lane: peerwire.Log}, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
 	h.encode()
 	if err := writeHandshake(theirs, peerwire.KindChallenge, h.encoded); err != nil {
 		t.Fatal(err)
@@ -267,6 +267,7 @@ func TestHandshake_InvalidClientsAreClosedWithoutHarm(t *testing.T) {
 		"a hello that is long":   tooLong.Bytes(),
 		"a node of higher rank":  say(func(h *hello) { h.from = 3 }),
 		"itself":                 say(func(h *hello) { h.from = 2 }),
+		"a second control link":  say(func(h *hello) { h.linkID = linkID{peerwire.Control, 1} }),
 		"a lane that isn't":      say(func(h *hello) { h.lane = peerwire.Lanes }),
 		"a proof before a hello": append([]byte(nil), good...)[:2],
 	} {
@@ -353,7 +354,7 @@ func TestHandshake_ConnectionFloodDoesNotEvictPeers(t *testing.T) {
 		_, refused := nodes[1].Stats()
 		return refused >= 2*maxConcurrentHandshakes
 	})
-	if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Bulk); err != nil {
+	if _, err := nodes[0].dialHandshake(conn, 2, linkID{lane: peerwire.Bulk}); err != nil {
 		t.Errorf("the peer was pushed out: %v", err)
 	}
 }

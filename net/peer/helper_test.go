@@ -29,6 +29,7 @@ type event struct {
 	from    replica.NodeID
 	lane    peerwire.Lane
 	peer    Peer
+	logLink peerwire.LogLink
 	err     error
 	append  peerwire.Append
 	flushed peerwire.Flushed

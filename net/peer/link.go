@@ -21,16 +21,39 @@ import (
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
-// link is one lane to one peer, across successive connections. Its goroutine dials or awaits a connection, serves it
-// until it ends, and repeats.
+// linkID tells the links to one peer apart. Only the log lane has indexes above 0.
+type linkID struct {
+	lane  peerwire.Lane
+	index uint8
+}
+
+// String returns the link's name for logs and errors.
+func (id linkID) String() string {
+	if id.index == 0 {
+		return id.lane.String()
+	}
+	return fmt.Sprintf("%v-%d", id.lane, id.index)
+}
+
+// existsIn reports whether a protocol version has such a link.
+func (id linkID) existsIn(version uint8) bool {
+	if id.lane == peerwire.Log && version >= peerwire.LogLinksVersion {
+		return id.index < peerwire.MaxLogLinks
+	}
+	return id.lane < peerwire.Lanes && id.index == 0
+}
+
+// link is a series of connections to one peer, each of which replaces the last. Its goroutine dials or awaits a
+// connection, serves it until it ends, and repeats.
 type link struct {
-	t              *Transport
-	peerID         replica.NodeID
-	lane           peerwire.Lane
-	queue          *sendQueue
-	receiveBudget  *receiveBudget
-	stats          linkStats
-	connectedLanes *laneCounter // shared by all lanes to the peer
+	linkID
+	t             *Transport
+	siblings      *peerLinks
+	peerID        replica.NodeID
+	queue         *sendQueue
+	receiveBudget *receiveBudget
+	stats         linkStats
+	wakeDialer    chan struct{} // see peerLinks.awaitDialable
 
 	loggedAddrMismatch    string // the difference that warnOnClientAddrMismatch last found
 	dialWithTLS           bool   // whether the next dial uses TLS
@@ -53,13 +76,19 @@ type linkStats struct {
 	protocolVersion             atomic.Uint32 // 0 without a connection
 }
 
-func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, h *laneCounter) *link {
-	limit := [peerwire.Lanes]int64{peerwire.Control: controlQueueBytes, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue}[lane]
+func newLink(siblings *peerLinks, peerID replica.NodeID, id linkID) *link {
+	t := siblings.t
+	limits := [peerwire.Lanes]int64{
+		peerwire.Control: controlQueueBytes, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue,
+	}
 	return &link{
-		t: t, peerID: id, lane: lane, queue: newSendQueue(limit), receiveBudget: newReceiveBudget(t.opt.Unreleased),
-		incomingConns: make(chan *authenticatedConn, 1), connectedLanes: h, dialWithTLS: t.opt.TLS,
+		linkID: id, t: t, siblings: siblings, peerID: peerID, dialWithTLS: t.opt.TLS,
+		queue: newSendQueue(limits[id.lane]), receiveBudget: newReceiveBudget(t.opt.Unreleased),
+		incomingConns: make(chan *authenticatedConn, 1), wakeDialer: make(chan struct{}, 1),
 	}
 }
+
+func (l *link) isDown() bool { return l.stats.protocolVersion.Load() == 0 }
 
 // isDialer reports whether this node dials the peer, which the one with the lower id does.
 func (l *link) isDialer() bool { return l.t.opt.Self < l.peerID }
@@ -87,7 +116,7 @@ func (l *link) run(ctx context.Context) {
 			if text := errorWithoutAddrs(err); text != last && l.lane == peerwire.Control { // warn for one lane only
 				last, level = text, slog.LevelWarn
 			}
-			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(),
+			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.nodeName(l.peerID), "lane", l.String(),
 				"addr", l.addr(), "error", err)
 			l.t.sleep(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
@@ -118,6 +147,9 @@ func errorWithoutAddrs(err error) string {
 
 // dial makes a connection and completes its handshake, with TLS if either node requires it.
 func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
+	if err := l.siblings.awaitDialable(ctx, l); err != nil {
+		return nil, err
+	}
 	c, err := l.dialOnce(ctx)
 	if !l.dialWithTLS && errors.Is(err, ErrPlain) {
 		l.dialWithTLS = true
@@ -142,7 +174,7 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 	}
 	c, err := l.t.runHandshake(conn, func() (*authenticatedConn, error) {
 		if !l.dialWithTLS {
-			return l.t.dialHandshake(conn, l.peerID, l.lane)
+			return l.t.dialHandshake(conn, l.peerID, l.linkID)
 		}
 		c, err := l.t.newEncryptedConn(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
@@ -156,7 +188,7 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 			}
 			return nil, errNoTLS
 		}
-		return l.t.dialHandshake(c, l.peerID, l.lane)
+		return l.t.dialHandshake(c, l.peerID, l.linkID)
 	})
 	if err != nil {
 		_ = conn.Close() // the handshake's error is the one to report
@@ -198,7 +230,7 @@ func (l *link) offerIncoming(c *authenticatedConn) {
 func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 	setSocketOptions(c.conn)
 	s := newSession(l, c)
-	l.receiveBudget.setClosed(false)
+	l.receiveBudget.open(l.receiveLimit(&c.peer))
 	l.mu.Lock()
 	l.currentSession, l.lastDialErr = s, nil
 	l.mu.Unlock()
@@ -207,47 +239,59 @@ func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 
 	l.stats.connectCount.Add(1)
 	l.stats.protocolVersion.Store(uint32(c.peer.Version))
+	l.siblings.linkUp(l, &c.peer) // first, because the version decides which logs use the queue
 	l.queue.start(c.peer.Version, newDirectWriter(s))
-	l.connectedLanes.laneUp(l, &c.peer)
 	if l.lane == peerwire.Control { // every lane carries the same addresses
 		l.warnOnClientAddrMismatch(c.clientAddrs)
 	}
-	h := l.t.opt.Handler
-	h.Connected(l.peerID, l.lane, c.peer)
+	l.reportConnected(&c.peer)
 	err := classifyConnError(s.run())
 	l.queue.stop()
 	l.stats.protocolVersion.Store(0)
 	l.mu.Lock()
 	l.currentSession = nil
 	l.mu.Unlock()
-	h.Disconnected(l.peerID, l.lane, err)
-	l.connectedLanes.laneDown(l, err)
+	l.reportDisconnected(err)
+	l.siblings.linkDown(l, err)
 }
 
-// laneCounter counts a peer's connected lanes, so that its arrival and departure are logged once, not for each lane.
-type laneCounter struct {
-	mu                 sync.Mutex
-	connectedLaneCount peerwire.Lane
+// receiveLimit returns the link's part of Options.Unreleased. Each link of the log lane has its own, so that a log whose
+// disk has stopped cannot take the memory of the others.
+func (l *link) receiveLimit(p *Peer) int64 {
+	total := l.t.opt.Unreleased
+	if l.lane != peerwire.Log || p.Version < peerwire.LogLinksVersion {
+		return total
+	}
+	logs := max(int64(l.t.logCount.Load()), int64(p.Logs), 1)
+	return max(total/min(logs, peerwire.MaxLogLinks), min(total, minUnreleasedBytes))
 }
 
-func (h *laneCounter) laneUp(l *link, p *Peer) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.connectedLaneCount++
-	l.t.log.Debug("a lane is connected", "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
-	if h.connectedLaneCount == peerwire.Lanes {
-		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.nodeName(l.peerID), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
+// logHandler returns the handler of this link's connection events, if that is not Options.Handler itself.
+func (l *link) logHandler() (LogLinkHandler, bool) {
+	h, ok := l.t.opt.Handler.(LogLinkHandler)
+	return h, ok && l.lane == peerwire.Log
+}
+
+func (l *link) reportConnected(p *Peer) {
+	if h, ok := l.logHandler(); ok {
+		h.LogLinkConnected(l.peerID, peerwire.LogLinkFor(p.Version, int(l.index)))
+	} else {
+		l.t.opt.Handler.Connected(l.peerID, l.lane, *p)
 	}
 }
 
-func (h *laneCounter) laneDown(l *link, err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	l.t.log.Debug("a lane's connection ended", "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(), "error", err)
-	if h.connectedLaneCount == peerwire.Lanes && !errors.Is(err, errClosed) {
-		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.nodeName(l.peerID), "addr", l.addr(), "error", err)
+func (l *link) reportWritable(p *Peer) {
+	if h, ok := l.logHandler(); ok {
+		h.LogLinkWritable(l.peerID, peerwire.LogLinkFor(p.Version, int(l.index)))
+	} else {
+		l.t.opt.Handler.Writable(l.peerID, l.lane)
 	}
-	h.connectedLaneCount--
+}
+
+func (l *link) reportDisconnected(err error) {
+	if _, ok := l.logHandler(); !ok {
+		l.t.opt.Handler.Disconnected(l.peerID, l.lane, err)
+	}
 }
 
 // closeSession closes the current connection, if any. The link then reconnects.

@@ -49,11 +49,12 @@ type Options struct {
 	// to slog.Default().
 	Logger *slog.Logger
 
-	// LogQueue and BulkQueue bound the bytes queued for a peer on the log and bulk lanes, default 64 MiB and 8 MiB. An
-	// empty queue accepts one frame of any size.
+	// LogQueue bounds the memory that is queued for a peer for each log, default 64 MiB. BulkQueue bounds the transfers,
+	// and separately the calls, on the bulk lane, default 8 MiB. An empty queue accepts one frame of any size.
 	LogQueue, BulkQueue int64
 	// Unreleased bounds the bytes of payloads from one peer and lane that the handler has not released, default 64 MiB.
-	// At the limit, the lane is not read until the handler releases some.
+	// The connections of the log lane divide it, down to 4 MiB each. At its limit, a connection is not read until the
+	// handler releases some.
 	Unreleased int64
 
 	// DialTimeout bounds the attempt to connect to one address, and HandshakeTimeout the handshake that follows. Both
@@ -117,14 +118,26 @@ type Handler interface {
 	Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload)
 }
 
+// LogLinkHandler is a Handler that accepts a separate connection for each log. On the log lane it gets the calls below
+// instead of Connected, Disconnected and Writable, and calls for different connections are concurrent. For any other
+// Handler, the transport offers only the protocol versions before peerwire.LogLinksVersion.
+type LogLinkHandler interface {
+	// LogLinkConnected is like Handler.Connected, for the logs that link carries.
+	LogLinkConnected(from replica.NodeID, link peerwire.LogLink)
+	// LogLinkWritable is like Handler.Writable, for the logs that link carries.
+	LogLinkWritable(to replica.NodeID, link peerwire.LogLink)
+}
+
 const (
 	defaultLogQueueBytes   = 64 << 20
 	defaultBulkQueueBytes  = 8 << 20
 	defaultUnreleasedBytes = 64 << 20
+	// minUnreleasedBytes lets a connection receive rounds while earlier ones are written.
+	minUnreleasedBytes = 4 << 20
 	// controlQueueBytes bounds a peer's queue on the control lane. Its messages are small, and their sender repeats
 	// them.
 	controlQueueBytes = 1 << 20
-	// maxQueuedFrames bounds the frames that wait for a peer on one lane.
+	// maxQueuedFrames bounds the frames that wait for a peer in one stream.
 	maxQueuedFrames = 16384
 	// maxPeers bounds the nodes of a cluster.
 	maxPeers = 15
@@ -158,6 +171,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.maxVersion == 0 {
 		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.NewestVersion() // older versions lack formats of the base feature level
+		if _, ok := o.Handler.(LogLinkHandler); !ok {
+			o.maxVersion = peerwire.LogLinksVersion - 1
+		}
 	}
 }
 

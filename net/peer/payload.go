@@ -87,7 +87,7 @@ func (pp *payloadPool) put(p *Payload) {
 	pp.pooledBytes += int64(len(p.buf))
 }
 
-// receiveBudget bounds the bytes that a lane's handler has not released.
+// receiveBudget bounds the bytes that were received on a link and that the handler has not released.
 type receiveBudget struct {
 	mu         sync.Mutex
 	spaceFreed sync.Cond
@@ -131,10 +131,17 @@ func (b *receiveBudget) release(n int64) {
 	b.spaceFreed.Broadcast()
 }
 
-// setClosed closes or reopens the budget. Closing makes waiting calls of acquire fail. Charges remain either way.
-func (b *receiveBudget) setClosed(closed bool) {
+// open prepares the budget for a new connection. The charges of earlier connections remain.
+func (b *receiveBudget) open(limit int64) {
 	b.mu.Lock()
-	b.closed = closed
+	b.closed, b.limitBytes = false, limit
+	b.mu.Unlock()
+}
+
+// close makes waiting and future calls of acquire fail.
+func (b *receiveBudget) close() {
+	b.mu.Lock()
+	b.closed = true
 	b.mu.Unlock()
 	b.spaceFreed.Broadcast()
 }

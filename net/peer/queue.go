@@ -18,6 +18,17 @@ type outFrame struct {
 	bodyTailOwner peerwire.Releaser // owner of bodyTail; nil if it needs no release
 	// scatteredTail takes the place of bodyTail if that is in several pieces.
 	scatteredTail peerwire.ScatteredPayload
+
+	stream      streamID
+	pinnedBytes int64 // what the frame counts against its stream's limit
+}
+
+// pinnedBy returns the memory that a frame of n bytes keeps in use. A small round pins a whole disk block.
+func pinnedBy(owner peerwire.Releaser, n int64) int64 {
+	if sized, ok := owner.(interface{ MemoryBytes() int }); ok {
+		return max(n, int64(sized.MemoryBytes()))
+	}
+	return n
 }
 
 func (f *outFrame) sizeBytes() int64 {
@@ -50,11 +61,10 @@ func (f *outFrame) setHeaderAndScatteredBody(version uint8, k peerwire.Kind, fix
 	f.headLen, f.scatteredTail, f.bodyTailOwner = peerwire.HeaderLen+fixed, rest, rest
 }
 
-// sendQueue holds the outgoing frames of one lane to a peer. Any goroutine may add frames. The session's writer sends
+// sendQueue holds the outgoing frames of one link to a peer. Any goroutine may add frames. The session's writer sends
 // them, unless the sender writes a small one itself (direct.go). The queue refuses frames while there is no connection.
 type sendQueue struct {
 	wakeWriter chan struct{} // signaled when the writer has work
-	limitBytes int64
 
 	mu              sync.Mutex
 	open            bool
@@ -62,10 +72,9 @@ type sendQueue struct {
 	// writeInProgress gives one goroutine exclusive use of the connection for writing.
 	writeInProgress bool
 	directWriter    *directWriter // nil if the connection does not support direct writes
-	pendingFrames   []outFrame
+	pending         streamSet
 	// unsentBytes counts pending frames and those that are being written.
-	unsentBytes      int64
-	hasRefusedFrames bool // a frame was refused, so Writable is due once the queue is half empty
+	unsentBytes int64
 	// pendingFlushedAcks holds the newest FLUSHED of each log, which supersedes any older one.
 	pendingFlushedAcks []peerwire.Flushed
 	// The timestamps of the PING and PONG to send, or 0 for none.
@@ -73,7 +82,7 @@ type sendQueue struct {
 }
 
 func newSendQueue(limit int64) *sendQueue {
-	return &sendQueue{wakeWriter: make(chan struct{}, 1), limitBytes: limit}
+	return &sendQueue{wakeWriter: make(chan struct{}, 1), pending: streamSet{limitBytes: limit}}
 }
 
 func (q *sendQueue) signalWriter() {
@@ -94,9 +103,14 @@ func (q *sendQueue) start(version uint8, d *directWriter) {
 // writer subtracts them.
 func (q *sendQueue) stop() {
 	q.mu.Lock()
-	dropped := q.pendingFrames
-	q.open, q.directWriter, q.hasRefusedFrames = false, nil, false
-	q.pendingFrames, q.pendingFlushedAcks, q.pendingPingTimestamp, q.pendingPongTimestamp = nil, q.pendingFlushedAcks[:0], 0, 0
+	var dropped []outFrame
+	for q.pending.frameCount > 0 {
+		dropped = q.pending.takeTurns(dropped)
+	}
+	q.pending.unpin(dropped)
+	q.pending.takeWritable() // Handler.Connected takes the place of Writable
+	q.open, q.directWriter = false, nil
+	q.pendingFlushedAcks, q.pendingPingTimestamp, q.pendingPongTimestamp = q.pendingFlushedAcks[:0], 0, 0
 	for i := range dropped {
 		q.unsentBytes -= dropped[i].sizeBytes()
 	}
@@ -108,25 +122,21 @@ func (q *sendQueue) stop() {
 
 // lockAndReserveFrame appends a frame of n bytes and returns it with q.mu held; the caller fills it in and calls
 // sendReservedAndUnlock. If the queue is closed or full, it returns nil with q.mu released.
-func (q *sendQueue) lockAndReserveFrame(n int64) *outFrame {
+func (q *sendQueue) lockAndReserveFrame(id streamID, n int64, owner peerwire.Releaser) *outFrame {
 	q.mu.Lock()
-	return q.reserveFrameLocked(n)
+	return q.reserveFrameLocked(id, n, owner)
 }
 
 // reserveFrameLocked is lockAndReserveFrame for a caller that already holds the lock.
-func (q *sendQueue) reserveFrameLocked(n int64) *outFrame {
-	if !q.open || len(q.pendingFrames) >= maxQueuedFrames || (q.unsentBytes > 0 && q.unsentBytes+n > q.limitBytes) {
-		q.hasRefusedFrames = q.open
-		q.mu.Unlock()
-		return nil
+func (q *sendQueue) reserveFrameLocked(id streamID, n int64, owner peerwire.Releaser) *outFrame {
+	if q.open {
+		if f := q.pending.push(id, pinnedBy(owner, n)); f != nil {
+			q.unsentBytes += n
+			return f
+		}
 	}
-	q.unsentBytes += n
-	if len(q.pendingFrames) < cap(q.pendingFrames) {
-		q.pendingFrames = q.pendingFrames[:len(q.pendingFrames)+1]
-	} else {
-		q.pendingFrames = append(q.pendingFrames, outFrame{})
-	}
-	return &q.pendingFrames[len(q.pendingFrames)-1]
+	q.mu.Unlock()
+	return nil
 }
 
 // sendReservedAndUnlock releases q.mu, and either writes the new frame directly or wakes the writer.
@@ -139,7 +149,7 @@ func (q *sendQueue) sendReservedAndUnlock() {
 
 // put queues a frame that consists of a copy of body, followed by rest.
 func (q *sendQueue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Releaser) bool {
-	f := q.lockAndReserveFrame(int64(peerwire.HeaderLen + len(body) + len(rest)))
+	f := q.lockAndReserveFrame(mainStream, int64(peerwire.HeaderLen+len(body)+len(rest)), owner)
 	if f == nil {
 		return false
 	}
@@ -151,12 +161,12 @@ func (q *sendQueue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Relea
 
 // putMessage queues a MESSAGE, encoded for the connection's version.
 func (q *sendQueue) putMessage(m *replica.Message) bool {
-	f := q.lockAndReserveFrame(peerwire.HeaderLen)
+	q.mu.Lock()
+	body := peerwire.AppendMessage(nil, q.protocolVersion, m)
+	f := q.reserveFrameLocked(mainStream, int64(peerwire.HeaderLen+len(body)), nil)
 	if f == nil {
 		return false
 	}
-	body := peerwire.AppendMessage(nil, q.protocolVersion, m)
-	q.unsentBytes += int64(len(body))
 	f.setHeaderAndBody(q.protocolVersion, peerwire.KindMessage, 0, body, nil)
 	q.sendReservedAndUnlock()
 	return true
@@ -169,7 +179,7 @@ func (q *sendQueue) putIfSupported(since uint8, k peerwire.Kind, body []byte) {
 		q.mu.Unlock()
 		return
 	}
-	if f := q.reserveFrameLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
+	if f := q.reserveFrameLocked(mainStream, int64(peerwire.HeaderLen+len(body)), nil); f != nil {
 		f.setHeaderAndBody(q.protocolVersion, k, 0, body, nil)
 		q.sendReservedAndUnlock()
 	}
@@ -225,26 +235,24 @@ func (b *writeBatch) empty() bool {
 
 // hasWork reports whether the writer has something to do.
 func (q *sendQueue) hasWork() bool {
-	return len(q.pendingFrames)+len(q.pendingFlushedAcks) > 0 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 || q.hasRefusedFrames || (q.directWriter != nil && q.directWriter.hasPartialWrite)
+	return q.pending.frameCount+len(q.pendingFlushedAcks) > 0 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 ||
+		q.pending.refusingCount > 0 || (q.directWriter != nil && q.directWriter.hasPartialWrite)
 }
 
-// takeBatch moves everything queued into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch
+// takeBatch moves the next frames into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch
 // must be called next.
 func (q *sendQueue) takeBatch(b *writeBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b.hasPartialWrite, b.partialFrameRest, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
-	b.queueWritableAgain = q.hasRefusedFrames && q.unsentBytes <= q.limitBytes/2
-	if b.queueWritableAgain {
-		q.hasRefusedFrames = false
-	}
+	b.queueWritableAgain = q.pending.takeWritable()
 	if q.writeInProgress {
 		return // a direct write is in progress, and wakes the writer when it ends
 	}
 	if q.directWriter != nil {
 		b.hasPartialWrite, b.partialFrameRest = q.directWriter.hasPartialWrite, q.directWriter.unwritten
 	}
-	b.frames, q.pendingFrames = q.pendingFrames, b.frames
+	b.frames = q.pending.takeTurns(b.frames)
 	if q.pendingPongTimestamp > 0 {
 		setTimestampFrame(b.addControlFrame(), q.protocolVersion, peerwire.KindPong, q.pendingPongTimestamp)
 	}
@@ -269,10 +277,14 @@ func (f *outFrame) setFlushedAck(version uint8, flushed *peerwire.Flushed) {
 }
 
 // finishBatch subtracts the n bytes of a written batch from the queue, and lets others write to the connection.
-func (q *sendQueue) finishBatch(n int64) {
+func (q *sendQueue) finishBatch(b *writeBatch, n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.unsentBytes -= n
+	q.pending.unpin(b.frames)
+	if len(b.frames) > 0 {
+		q.pending.yieldTurn(b.frames[len(b.frames)-1].stream)
+	}
 	q.writeInProgress = false
 	if q.directWriter != nil {
 		q.directWriter.hasPartialWrite, q.directWriter.unwritten = false, nil

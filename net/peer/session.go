@@ -32,7 +32,7 @@ var (
 	errClosed = errors.New("the transport was closed")
 )
 
-// session is one connection of a lane, after its handshake. Its reader runs on the link's goroutine, its writer on
+// session is one connection of a link, after its handshake. Its reader runs on the link's goroutine, its writer on
 // another one.
 type session struct {
 	link      *link
@@ -78,7 +78,7 @@ func (s *session) close(reason error) {
 	}
 	s.closeReason = reason
 	_ = s.conn.Close()
-	s.link.receiveBudget.setClosed(true)
+	s.link.receiveBudget.close()
 	close(s.done) // last, because it lets the link's next connection begin
 }
 
@@ -351,7 +351,7 @@ func (s *session) writeLoop() error {
 	for {
 		q.takeBatch(&s.batch)
 		if s.batch.queueWritableAgain {
-			s.link.t.opt.Handler.Writable(s.link.peerID, s.link.lane)
+			s.link.reportWritable(&s.peer)
 		}
 		if !s.batch.empty() {
 			if err := s.writeCurrentBatch(); err != nil {
@@ -398,7 +398,7 @@ func (s *session) writeCurrentBatch() error {
 		b.frames[i].release()
 	}
 	s.link.stats.framesOut.Add(uint64(len(b.controlFrames) + len(b.frames)))
-	s.link.queue.finishBatch(taken)
+	s.link.queue.finishBatch(b, taken)
 	return err
 }
 

@@ -12,8 +12,10 @@ import (
 // Neighbor is the state of a peer, as this node sees it.
 type Neighbor struct {
 	ID replica.NodeID
-	// Connected is true while every lane to the peer is connected.
+	// Connected is true while every lane to the peer has a connection.
 	Connected bool
+	// Degraded is true if the peer is connected, but the connections of some logs are down; see Transport.LogStats.
+	Degraded bool
 	// Seen is true once the peer has been connected to this process.
 	Seen bool
 	// Legacy is true if the peer's protocol version has no STATUS frame.
@@ -26,21 +28,27 @@ type Neighbor struct {
 func (t *Transport) Neighbors() []Neighbor {
 	var list []Neighbor
 	for _, id := range slices.Sorted(maps.Keys(t.links)) {
-		n := Neighbor{ID: id, Connected: true, Seen: true}
-		for _, l := range t.links[id] {
-			l.mu.Lock()
-			s := l.currentSession
-			l.mu.Unlock()
-			n.Seen = n.Seen && l.stats.connectCount.Load() > 0
-			if s == nil {
-				n.Connected = false
-			} else if l.lane == peerwire.Control {
-				n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.peerStatus.Load()
-			}
-		}
-		list = append(list, n)
+		list = append(list, t.links[id].neighbor())
 	}
 	return list
+}
+
+func (p *peerLinks) neighbor() Neighbor {
+	control, logLinks := p.all[peerwire.Control], p.usedLogLinks()
+	n := Neighbor{ID: control.peerID, Seen: true}
+	for _, l := range p.all[:peerwire.Lanes] {
+		n.Seen = n.Seen && l.stats.connectCount.Load() > 0
+	}
+	control.mu.Lock()
+	s := control.currentSession
+	control.mu.Unlock()
+	if s == nil {
+		return n
+	}
+	n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.peerStatus.Load()
+	n.Connected = !p.all[peerwire.Bulk].isDown() && slices.ContainsFunc(logLinks, func(l *link) bool { return !l.isDown() })
+	n.Degraded = n.Connected && anyDown(logLinks)
+	return n
 }
 
 // unhealthyReportsPerPing is how much more often an unhealthy node reports, so that its peers learn promptly of its
@@ -65,13 +73,13 @@ func (t *Transport) reportStatus() {
 			tick.Reset(max(t.opt.PingInterval/unhealthyReportsPerPing, 1))
 		}
 		for _, n := range t.Neighbors() {
-			if n.Connected {
+			if n.Connected && !n.Degraded {
 				status.Connected = append(status.Connected, n.ID)
 			}
 		}
 		body := peerwire.AppendStatus(nil, &status)
-		for _, lanes := range t.links {
-			lanes[peerwire.Control].queue.putIfSupported(peerwire.FeatureVersion, peerwire.KindStatus, body)
+		for _, p := range t.links {
+			p.all[peerwire.Control].queue.putIfSupported(peerwire.FeatureVersion, peerwire.KindStatus, body)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -38,10 +37,11 @@ type Transport struct {
 	tls         *tls.Config
 	log         *slog.Logger
 	listener    net.Listener
-	links       map[replica.NodeID]*[peerwire.Lanes]*link
+	links       map[replica.NodeID]*peerLinks
 	addrs       atomic.Pointer[addresses]
 	payloadPool payloadPool
 	createdAt   time.Time
+	logCount    atomic.Uint32 // the latest Identity.Logs that was not 0
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -70,15 +70,11 @@ func New(o Options) (*Transport, error) {
 		return nil, fmt.Errorf("peer transport: cannot generate a certificate: %w", err)
 	}
 	t := &Transport{
-		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*[peerwire.Lanes]*link, len(o.Peers)), createdAt: time.Now(),
+		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*peerLinks, len(o.Peers)), createdAt: time.Now(),
 	}
 	t.addrs.Store(&addresses{o.Peers, o.ClientAddrs})
 	for id := range o.Peers {
-		lanes, h := new([peerwire.Lanes]*link), new(laneCounter)
-		for lane := range lanes {
-			lanes[lane] = newLink(t, id, peerwire.Lane(lane), h)
-		}
-		t.links[id] = lanes
+		t.links[id] = newPeerLinks(t, id)
 	}
 	return t, nil
 }
@@ -96,11 +92,14 @@ func (t *Transport) Start(ctx context.Context) error {
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.running.Go(t.accept)
+	if t.opt.maxVersion >= peerwire.LogLinksVersion {
+		t.running.Go(t.followLogCount)
+	}
 	if t.opt.Healthy != nil {
 		t.running.Go(t.reportStatus)
 	}
-	for _, lanes := range t.links {
-		for _, l := range lanes {
+	for _, p := range t.links {
+		for _, l := range p.all {
 			t.running.Go(func() { l.run(t.ctx) })
 		}
 	}
@@ -118,8 +117,8 @@ func (t *Transport) Close() error {
 	t.cancel()
 	err := t.listener.Close()
 	t.running.Wait()
-	for _, lanes := range t.links {
-		for _, l := range lanes {
+	for _, p := range t.links {
+		for _, l := range p.all {
 			select {
 			case c := <-l.incomingConns:
 				_ = c.conn.Close() // never served
@@ -135,8 +134,8 @@ func (t *Transport) Close() error {
 
 // Reconnect closes all connections, so that new handshakes announce the current Identity.
 func (t *Transport) Reconnect() {
-	for _, lanes := range t.links {
-		for _, l := range lanes {
+	for _, p := range t.links {
+		for _, l := range p.all {
 			l.closeSession(errIdentityChanged)
 		}
 	}
@@ -245,7 +244,7 @@ func (t *Transport) serveIncoming(conn net.Conn) {
 		t.recordRefusal(conn, err)
 		return
 	}
-	t.links[a.from][a.lane].offerIncoming(a)
+	t.links[a.from].find(a.link).offerIncoming(a)
 }
 
 // runHandshake calls f with HandshakeTimeout as conn's deadline, and closes conn if the transport closes meanwhile.
@@ -280,10 +279,18 @@ func (t *Transport) recordRefusal(conn net.Conn, err error) {
 	}
 }
 
-// link returns a lane to a peer, or nil if to is not a peer.
+// link returns the first link of a lane, or nil if to is not a peer.
 func (t *Transport) link(to replica.NodeID, lane peerwire.Lane) *link {
-	if lanes := t.links[to]; lanes != nil {
-		return lanes[lane]
+	if p := t.links[to]; p != nil {
+		return p.all[lane]
+	}
+	return nil
+}
+
+// logLink returns the link that carries a log, or nil if to is not a peer.
+func (t *Transport) logLink(to replica.NodeID, log uint16) *link {
+	if p := t.links[to]; p != nil {
+		return p.forLog(int(log))
 	}
 	return nil
 }
@@ -299,11 +306,11 @@ func (t *Transport) Message(to replica.NodeID, m *replica.Message) bool {
 // valid, and releases it once the round is written or dropped. If it returns false, the caller keeps the reference:
 // there is no connection or the queue is full, and Connected or Writable reports when to retry.
 func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
-	l := t.link(to, peerwire.Log)
+	l := t.logLink(to, a.Log)
 	if l == nil {
 		return false
 	}
-	f := l.queue.lockAndReserveFrame(int64(peerwire.HeaderLen + peerwire.AppendLen + len(payload)))
+	f := l.queue.lockAndReserveFrame(streamID(a.Log), int64(peerwire.HeaderLen+peerwire.AppendLen+len(payload)), owner)
 	if f == nil {
 		return l.countIfRefused(false)
 	}
@@ -316,11 +323,12 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 // AppendScattered is Append for a payload in several pieces, which it writes without joining them. The follower
 // receives the same frame.
 func (t *Transport) AppendScattered(to replica.NodeID, a *peerwire.Append, payload peerwire.ScatteredPayload) bool {
-	l := t.link(to, peerwire.Log)
+	l := t.logLink(to, a.Log)
 	if l == nil {
 		return false
 	}
-	f := l.queue.lockAndReserveFrame(int64(peerwire.HeaderLen + peerwire.AppendLen + payload.PayloadLen()))
+	size := int64(peerwire.HeaderLen + peerwire.AppendLen + payload.PayloadLen())
+	f := l.queue.lockAndReserveFrame(streamID(a.Log), size, payload)
 	if f == nil {
 		return l.countIfRefused(false)
 	}
@@ -333,17 +341,17 @@ func (t *Transport) AppendScattered(to replica.NodeID, a *peerwire.Append, paylo
 // Flushed reports to a leader how far a log is durable on this node. It replaces any queued FLUSHED of the same log,
 // and returns false only if there is no connection.
 func (t *Transport) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
-	l := t.link(to, peerwire.Log)
+	l := t.logLink(to, f.Log)
 	return l != nil && l.queue.putFlushedAck(f)
 }
 
 // Reject notifies a leader that an APPEND was rejected. It does not keep r.
 func (t *Transport) Reject(to replica.NodeID, r *peerwire.Reject) bool {
-	l := t.link(to, peerwire.Log)
+	l := t.logLink(to, r.Log)
 	if l == nil {
 		return false
 	}
-	f := l.queue.lockAndReserveFrame(peerwire.HeaderLen + peerwire.RejectLen)
+	f := l.queue.lockAndReserveFrame(streamID(r.Log), peerwire.HeaderLen+peerwire.RejectLen, nil)
 	if f == nil {
 		return l.countIfRefused(false)
 	}
@@ -373,67 +381,4 @@ func (l *link) countIfRefused(queued bool) bool {
 		l.stats.refusedFrames.Add(1)
 	}
 	return queued
-}
-
-// LaneStats is the state of one lane to one peer. Counters run from the start.
-type LaneStats struct {
-	Peer replica.NodeID
-	Lane peerwire.Lane
-	// Version is the connection's version of the protocol, 0 without a connection.
-	Version                    uint8
-	SentBytes, ReceivedBytes   uint64
-	SentFrames, ReceivedFrames uint64
-	// Connects counts the connections that were made, Refused the frames that were not queued.
-	Connects, Refused uint64
-	// QueuedBytes counts the bytes that are waiting to be written.
-	QueuedBytes int64
-	// RoundTrip is the latest measured round-trip time, or 0 before the first PONG.
-	RoundTrip time.Duration
-}
-
-// Missing describes each peer without a control connection, with its address and the reason, ordered by id.
-func (t *Transport) Missing() (list []string) {
-	for _, id := range slices.Sorted(maps.Keys(t.links)) {
-		l := t.links[id][peerwire.Control]
-		l.mu.Lock()
-		connected, dialErr := l.currentSession != nil, l.lastDialErr
-		l.mu.Unlock()
-		switch {
-		case connected:
-		case dialErr != nil:
-			list = append(list, fmt.Sprintf("node %s (%s): %v", t.nodeName(id), l.addr(), dialErr))
-		case l.isDialer():
-			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.nodeName(id), l.addr()))
-		default:
-			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.nodeName(id), l.addr()))
-		}
-	}
-	return list
-}
-
-// Stats returns the state of every lane, ordered by peer and lane, and how many connections were refused.
-func (t *Transport) Stats() (lanes []LaneStats, refused uint64) {
-	for _, id := range slices.Sorted(maps.Keys(t.links)) {
-		for _, l := range t.links[id] {
-			s := &l.stats
-			lanes = append(lanes, LaneStats{
-				Peer: id, Lane: l.lane, Version: uint8(s.protocolVersion.Load()),
-				SentBytes: s.sentBytes.Load(), ReceivedBytes: s.receivedBytes.Load(),
-				SentFrames: s.framesOut.Load(), ReceivedFrames: s.framesIn.Load(),
-				Connects: s.connectCount.Load(), Refused: s.refusedFrames.Load(),
-				QueuedBytes: l.queue.queuedBytes(), RoundTrip: time.Duration(s.roundTripNanos.Load()),
-			})
-		}
-	}
-	return lanes, t.refusedConns.Load()
-}
-
-// RoundTrip returns the latest round-trip time to a node, or 0 if it is unknown. It is that of the control lane, where
-// no rounds are queued.
-func (t *Transport) RoundTrip(to replica.NodeID) time.Duration {
-	lanes, ok := t.links[to]
-	if !ok {
-		return 0
-	}
-	return time.Duration(lanes[peerwire.Control].stats.roundTripNanos.Load())
 }

@@ -24,7 +24,7 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 				continue
 			}
 			c := n.rec.wait(t, "connected", 1, connectedOn(peerwire.Log, other.id))[0]
-			if c.peer.Identity != testIdentity || c.peer.Version != peerwire.NewestVersion() {
+			if c.peer.Identity != testIdentity || c.peer.Version != peerwire.LogLinksVersion-1 {
 				t.Errorf("node %d sees node %d as %+v", n.id, other.id, c.peer)
 			}
 			a := peerwire.Append{

@@ -40,9 +40,13 @@ func (m *memory) engineOptions(c *config.Config) engine.Options {
 	return o
 }
 
-// peerReceiveBytes bounds what a follower has received on one connection and not yet written. A payload's buffer can
+// peerReceiveBytes bounds what a follower has received on one lane and not yet written. A payload's buffer can
 // be twice its size.
 func (m *memory) peerReceiveBytes() int64 { return min(max(m.Plan().ClientBytes/8, 4<<20), 64<<20) }
+
+// peerSendBytes bounds how much of a shard's memory the send queue of one follower can pin. A follower that lags further
+// continues from the shard's recent rounds, or catches up from the segments.
+func (m *memory) peerSendBytes() int64 { return min(m.Plan().ShardBytes/16, 64<<20) }
 
 // fitShards corrects the plan for the real number of shards, and logs it.
 func (m *memory) fitShards(shards int) {

@@ -20,7 +20,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-var _ engine.ScatterSender = (*peer.Transport)(nil)
+var (
+	_ engine.ScatterSender = (*peer.Transport)(nil)
+	_ peer.LogLinkHandler  = (*inbound)(nil)
+)
+
+// maxBulkQueueBytes is enough to keep a catch-up at its full rate.
+const maxBulkQueueBytes = 8 << 20
 
 // node is this broker's part in a cluster: the node, and the transport that connects it to the others.
 type node struct {
@@ -51,7 +57,8 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
 		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
 		Identity: in.identity, Healthy: healthy, Serve: rules.serve(s.serveCall), Handler: in, Logger: log,
-		Unreleased: s.memory.peerReceiveBytes(),
+		Unreleased: s.memory.peerReceiveBytes(), LogQueue: s.memory.peerSendBytes(),
+		BulkQueue: min(s.memory.peerSendBytes(), maxBulkQueueBytes),
 	})
 	if err != nil {
 		return nil, err
@@ -118,6 +125,16 @@ func (in *inbound) Disconnected(from replica.NodeID, lane peerwire.Lane, _ error
 
 // Writable implements peer.Handler.
 func (in *inbound) Writable(to replica.NodeID, lane peerwire.Lane) { in.node.Load().Writable(to, lane) }
+
+// LogLinkConnected implements peer.LogLinkHandler.
+func (in *inbound) LogLinkConnected(from replica.NodeID, link peerwire.LogLink) {
+	in.node.Load().LogLinkConnected(from, link)
+}
+
+// LogLinkWritable implements peer.LogLinkHandler.
+func (in *inbound) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
+	in.node.Load().LogLinkWritable(to, link)
+}
 
 // Message implements peer.Handler.
 func (in *inbound) Message(from replica.NodeID, m *replica.Message) { in.node.Load().Message(from, m) }

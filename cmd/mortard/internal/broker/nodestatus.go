@@ -26,9 +26,11 @@ func (n *node) roleReport(e *engine.Engine) health.Report {
 		return health.NodeWithoutEngine(&status, n.transport.Missing())
 	}
 	r := health.Node(&status, e.Health(), n.transport.Missing())
+	mesh := n.mesh()
 	if r.Healthy {
-		r.Add(n.mesh().BrokenLinks())
+		r.Add(mesh.BrokenLinks())
 	}
+	r.Add(mesh.BrokenShardLinks(n.transport.LogStats()))
 	return r
 }
 
@@ -36,7 +38,7 @@ func (n *node) addStats(snap *admin.Snapshot, st *engine.Stats) {
 	status := n.Status()
 	snap.Peers = slices.Concat(
 		metrics.Peers(n.transport.Stats()), metrics.Disks(n.Disks()), metrics.Links(n.mesh().KnownLinks()),
-		metrics.FollowerReads(n.ReadStats()),
+		metrics.ShardLinks(n.transport.LogStats()), metrics.FollowerReads(n.ReadStats()),
 	)
 	snap.Peers = append(snap.Peers, metrics.UnfitToLead(status.Unfit != 0))
 	snap.Quorum = max(snap.Quorum, admin.QuorumState(status.Quorum))

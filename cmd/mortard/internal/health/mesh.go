@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -36,7 +38,7 @@ const (
 func NewMesh(self replica.NodeID, peers []peer.Neighbor) *Mesh {
 	m := &Mesh{peers: peers}
 	for i, p := range peers {
-		m.links = append(m.links, meshLink{min(self, p.ID), max(self, p.ID), upIf(p.Connected)})
+		m.links = append(m.links, meshLink{min(self, p.ID), max(self, p.ID), upIf(p.Connected && !p.Degraded)})
 		for _, q := range peers[i+1:] {
 			m.links = append(m.links, meshLink{p.ID, q.ID, max(reported(p, q.ID), reported(q, p.ID))})
 		}
@@ -78,6 +80,23 @@ func (m *Mesh) BrokenLinks() (list []string) {
 	for _, l := range m.links {
 		if l.state == linkDown && !m.unreachable(l.a) && !m.unreachable(l.b) {
 			list = append(list, l.String()+" is down: stopping the third node would halt writes")
+		}
+	}
+	return list
+}
+
+// BrokenShardLinks names the shards that have lost their connection to a peer that is otherwise connected.
+func (m *Mesh) BrokenShardLinks(logs []peer.LogStats) (list []string) {
+	for _, p := range m.peers {
+		var shards []string
+		for _, s := range logs {
+			if p.Degraded && s.Peer == p.ID && !s.Connected {
+				shards = append(shards, strconv.Itoa(s.Log))
+			}
+		}
+		if len(shards) > 0 {
+			list = append(list, fmt.Sprintf("no connection to node %s for shard %s: check firewalls and proxies "+
+				"for a connection limit", config.NodeName(p.ID), strings.Join(shards, ", ")))
 		}
 	}
 	return list

@@ -39,6 +39,17 @@ func Peers(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 	return list
 }
 
+// ShardLinks returns the metrics of each shard's connections to the other nodes.
+func ShardLinks(logs []peer.LogStats) (list []admin.Counter) {
+	for _, s := range logs {
+		c := boolGauge("mortarmq_peer_shard_connected", s.Connected,
+			"1 while the connection that replicates the shard to or from the peer is up.")
+		c.Shard, c.Peer = strconv.Itoa(s.Log), config.NodeName(s.Peer)
+		list = append(list, c)
+	}
+	return list
+}
+
 // Replicas returns the metrics of how far each node has replicated a shard's log. The leader reports all nodes,
 // and a follower only itself.
 func Replicas(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
