@@ -144,7 +144,8 @@ func Required() []string {
 		list = append(list, k.name)
 	}
 	return slices.Concat(list, requiredSituations, kafkaSituations, clockSituations, importSituations,
-		operatorSituations, standaloneSituations, freezeSituations, reminderSituations, hangSituations)
+		operatorSituations, standaloneSituations, freezeSituations, reminderSituations, hangSituations,
+		shardLinkSituations)
 }
 
 // requiredPercent is in how many of a hundred seeds each of Required has to occur.

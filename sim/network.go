@@ -9,18 +9,34 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// network connects the nodes: per pair and lane a connection as TCP gives it, in order or not at all, except that messages of
-// the control lane, which nobody relies on, are also lost, doubled and reordered.
+// network connects the nodes: each pair has a control connection, a bulk connection and one for each log. As over TCP,
+// frames arrive in order or not at all. Only control messages, which nobody relies on, are also lost, doubled and reordered.
 type network struct {
 	w *world
 	// blocked says who doesn't reach whom.
 	blocked map[[2]replica.NodeID]bool
-	conns   [3][3][peerwire.Lanes]conn
+	conns   [3][3][firstLogConn + peerwire.MaxLogLinks]conn
 	loss    float64 // of control messages
 	jitter  time.Duration
 }
 
-// conn is one direction of a lane.
+// connIndex numbers the connections between two nodes.
+type connIndex int
+
+const (
+	controlConn connIndex = iota
+	bulkConn
+	firstLogConn
+)
+
+func (i connIndex) lane() peerwire.Lane {
+	return [...]peerwire.Lane{peerwire.Control, peerwire.Bulk, peerwire.Log}[min(i, firstLogConn)]
+}
+
+// maxQueuedFrames is how many frames a slow connection queues before it refuses rounds.
+const maxQueuedFrames = 4
+
+// conn is one direction of a connection.
 type conn struct {
 	up bool
 	// life numbers the connections; what an ended one had under way is lost.
@@ -28,6 +44,12 @@ type conn struct {
 	last time.Duration // arrival of the newest frame
 	// clockAt is the arrival of the newest clock report.
 	clockAt time.Duration
+	// A silent connection loses its frames, and cannot be replaced.
+	silent bool
+	// frameTime is how long each frame occupies a slow connection.
+	frameTime time.Duration
+	// writableAt is when the sender will be told that a full queue has space again.
+	writableAt time.Duration
 }
 
 // What happens to messages of the control lane, as counted.
@@ -44,8 +66,18 @@ func newNetwork(w *world) *network {
 	return &network{w: w, blocked: map[[2]replica.NodeID]bool{}, jitter: usualJitter}
 }
 
-func (n *network) conn(from, to replica.NodeID, lane peerwire.Lane) *conn {
-	return &n.conns[from-1][to-1][lane]
+func (n *network) conn(from, to replica.NodeID, i connIndex) *conn { return &n.conns[from-1][to-1][i] }
+
+// logLink returns which logs share a connection with log. With the older release, all of them do.
+func (n *network) logLink(a, b replica.NodeID, log int) peerwire.LogLink {
+	if n.host(a).old || n.host(b).old {
+		return peerwire.LogLink{}
+	}
+	return peerwire.LogLinkFor(peerwire.NewestVersion(), log)
+}
+
+func (n *network) logConn(a, b replica.NodeID, log int) connIndex {
+	return firstLogConn + connIndex(n.logLink(a, b, log).Index)
 }
 
 func (n *network) host(id replica.NodeID) *host { return n.w.hosts[id-1] }
@@ -53,7 +85,7 @@ func (n *network) host(id replica.NodeID) *host { return n.w.hosts[id-1] }
 // inContact reports whether two nodes run and hear each other promptly.
 func (n *network) inContact(a, b *host) bool {
 	const tolerableLoss = 0.05
-	return n.conn(a.id, b.id, peerwire.Control).up && !a.paused && !b.paused && n.loss < tolerableLoss &&
+	return n.conn(a.id, b.id, controlConn).up && !a.paused && !b.paused && n.loss < tolerableLoss &&
 		!n.blocked[[2]replica.NodeID{a.id, b.id}] && !n.blocked[[2]replica.NodeID{b.id, a.id}]
 }
 
@@ -68,16 +100,20 @@ func (n *network) down(h *host) {
 
 // hangUp ends all connections between two nodes; both sides notice if they can.
 func (n *network) hangUp(a, b replica.NodeID) {
-	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
-		for _, d := range [][2]replica.NodeID{{a, b}, {b, a}} {
-			c := n.conn(d[0], d[1], lane)
-			if c.up {
-				c.up = false
-				c.life++
-				if h := n.host(d[0]); h.node != nil {
-					h.node.Disconnected(d[1], lane)
-					h.wake()
-				}
+	for i := range firstLogConn + peerwire.MaxLogLinks {
+		n.hangUpConn(a, b, i)
+	}
+}
+
+func (n *network) hangUpConn(a, b replica.NodeID, i connIndex) {
+	for _, d := range [][2]replica.NodeID{{a, b}, {b, a}} {
+		c := n.conn(d[0], d[1], i)
+		if c.up {
+			c.up = false
+			c.life++
+			if h := n.host(d[0]); h.node != nil {
+				h.node.Disconnected(d[1], i.lane())
+				h.wake()
 			}
 		}
 	}
@@ -90,26 +126,36 @@ func (n *network) connectAll() {
 			if a.id >= b.id || a.node == nil || b.node == nil || n.blocked[[2]replica.NodeID{a.id, b.id}] || n.blocked[[2]replica.NodeID{b.id, a.id}] {
 				continue
 			}
-			for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
-				if n.conn(a.id, b.id, lane).up {
-					continue
-				}
-				for _, d := range [][2]*host{{a, b}, {b, a}} {
-					c := n.conn(d[0].id, d[1].id, lane)
-					c.up = true
-					c.life++
-					d[0].node.Connected(d[1].id, lane)
-					d[0].wake()
-				}
+			n.connect(a, b, controlConn)
+			for log := range max(n.w.logs, 1) {
+				n.connect(a, b, n.logConn(a.id, b.id, log))
 			}
+			n.connect(a, b, bulkConn)
 		}
+	}
+}
+
+func (n *network) connect(a, b *host, i connIndex) {
+	if c := n.conn(a.id, b.id, i); c.up || c.silent || n.conn(b.id, a.id, i).silent {
+		return
+	}
+	for _, d := range [][2]*host{{a, b}, {b, a}} {
+		c := n.conn(d[0].id, d[1].id, i)
+		c.up, c.writableAt = true, 0
+		c.life++
+		if i < firstLogConn {
+			d[0].node.Connected(d[1].id, i.lane())
+		} else {
+			d[0].node.LogLinkConnected(d[1].id, n.logLink(a.id, b.id, int(i-firstLogConn)))
+		}
+		d[0].wake()
 	}
 }
 
 // block cuts a direction off, or both; frames vanish, and after a while the connection ends.
 func (n *network) block(from, to replica.NodeID) {
 	n.blocked[[2]replica.NodeID{from, to}] = true
-	n.w.after(3*time.Second, func() {
+	n.w.after(idleTimeout, func() {
 		if n.blocked[[2]replica.NodeID{from, to}] {
 			n.hangUp(from, to)
 		}
@@ -120,6 +166,10 @@ func (n *network) heal() {
 	clear(n.blocked)
 	for _, a := range n.w.hosts {
 		for _, b := range n.w.hosts {
+			for i := range firstLogConn + peerwire.MaxLogLinks {
+				c := n.conn(a.id, b.id, i)
+				c.silent, c.frameTime = false, 0
+			}
 			if a.id < b.id {
 				// What was lost meanwhile is lost: TCP would send it again or end the connection.
 				n.hangUp(a.id, b.id)
@@ -130,16 +180,16 @@ func (n *network) heal() {
 }
 
 // send delivers a frame; false where there is no connection.
-func (n *network) send(from, to replica.NodeID, lane peerwire.Lane, do func(h *host)) bool {
-	c := n.conn(from, to, lane)
+func (n *network) send(from, to replica.NodeID, i connIndex, do func(h *host)) bool {
+	c := n.conn(from, to, i)
 	if !c.up {
 		return false
 	}
-	if n.blocked[[2]replica.NodeID{from, to}] {
+	if c.silent || n.blocked[[2]replica.NodeID{from, to}] {
 		return true
 	}
 	w := n.w
-	if lane == peerwire.Control {
+	if i == controlConn {
 		if w.chance(n.loss) {
 			w.count(messageLost)
 			return true
@@ -156,7 +206,7 @@ func (n *network) send(from, to replica.NodeID, lane peerwire.Lane, do func(h *h
 		n.arrive(c, to, d, do)
 		return true
 	}
-	at := max(c.last+1, w.now+w.between(20*time.Microsecond, n.jitter))
+	at := max(c.last+1, w.now+w.between(20*time.Microsecond, n.jitter)) + c.frameTime
 	c.last = at
 	n.arrive(c, to, at-w.now, do)
 	return true
@@ -200,7 +250,7 @@ func onWire(b []byte) peerwire.Payload {
 
 // Message implements engine.Peers.
 func (l link) Message(to replica.NodeID, m *replica.Message) bool {
-	return l.n.send(l.h.id, to, peerwire.Control, func(h *host) {
+	return l.n.send(l.h.id, to, controlConn, func(h *host) {
 		c := *m
 		c.Ends, c.Commits = slices.Clone(m.Ends), slices.Clone(m.Commits)
 		if l.h.old || h.old {
@@ -213,7 +263,7 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 // Clock implements engine.ClockPeers. As over TCP, a report is not lost, and no later message overtakes it.
 func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
 	n, w := l.n, l.n.w
-	c := n.conn(l.h.id, to, peerwire.Control)
+	c := n.conn(l.h.id, to, controlConn)
 	if !c.up || n.blocked[[2]replica.NodeID{l.h.id, to}] {
 		return
 	}
@@ -221,11 +271,30 @@ func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
 	n.arrive(c, to, c.clockAt-w.now, func(h *host) { h.node.Clock(l.h.id, report) })
 }
 
+func (l link) sendForLog(to replica.NodeID, log uint16, do func(h *host)) bool {
+	return l.n.send(l.h.id, to, l.n.logConn(l.h.id, to, int(log)), do)
+}
+
+// isFull reports whether a log's send queue refuses rounds. If so, it notifies the node once the queue is half empty.
+func (l link) isFull(to replica.NodeID, log int) bool {
+	n, w := l.n, l.n.w
+	c := n.conn(l.h.id, to, n.logConn(l.h.id, to, log))
+	if !c.up || c.frameTime == 0 || c.last-w.now < maxQueuedFrames*c.frameTime {
+		return false
+	}
+	if c.writableAt <= w.now {
+		w.count(shardLinkFull)
+		c.writableAt = w.now + (c.last-w.now)/2
+		n.arrive(c, l.h.id, c.writableAt-w.now, func(h *host) { h.node.LogLinkWritable(to, n.logLink(h.id, to, log)) })
+	}
+	return true
+}
+
 // Append implements engine.Peers.
 func (l link) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	frame, b := *a, onWire(payload)
 	l.h.fileOrder.sent(a, payload)
-	ok := l.n.send(l.h.id, to, peerwire.Log, func(h *host) { h.node.Append(l.h.id, &frame, b) })
+	ok := !l.isFull(to, int(a.Log)) && l.sendForLog(to, a.Log, func(h *host) { h.node.Append(l.h.id, &frame, b) })
 	if ok && owner != nil {
 		owner.Release()
 	}
@@ -236,19 +305,19 @@ func (l link) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owne
 func (l link) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	c := *f
 	l.n.w.flushed(l.h, &c)
-	return l.n.send(l.h.id, to, peerwire.Log, func(h *host) { h.node.Flushed(l.h.id, &c) })
+	return l.sendForLog(to, f.Log, func(h *host) { h.node.Flushed(l.h.id, &c) })
 }
 
 // Reject implements engine.Peers.
 func (l link) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	c := *r
-	return l.n.send(l.h.id, to, peerwire.Log, func(h *host) { h.node.Reject(l.h.id, &c) })
+	return l.sendForLog(to, r.Log, func(h *host) { h.node.Reject(l.h.id, &c) })
 }
 
 // Bulk implements engine.Peers.
 func (l link) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool {
 	b := onWire(payload)
-	ok := l.n.send(l.h.id, to, peerwire.Bulk, func(h *host) { h.node.Bulk(l.h.id, f, b) })
+	ok := l.n.send(l.h.id, to, bulkConn, func(h *host) { h.node.Bulk(l.h.id, f, b) })
 	if ok && owner != nil {
 		owner.Release()
 	}

@@ -189,6 +189,9 @@ func (s *scenario) run(o Options) {
 	} else {
 		w.after(w.between(0, time.Second), s.fault)
 	}
+	if w.logs > 1 {
+		w.after(p.lasts+w.between(1400*time.Millisecond, 3*time.Second), s.disturbShardLinks)
+	}
 	if w.delaysWrites() {
 		w.after(p.lasts+time.Second, s.killDuringWrites)
 	}
