@@ -22,12 +22,12 @@ const (
 	busyTurnDivisor     = 4  // what a busy topic may append in each of its turns (256 KiB)
 )
 
+// Queue.Contended becomes true when a low-traffic topic publishes within RecentlyBusyDuration after another topic had a
+// backlog. It stays true for ContendedDuration, which is long enough to cover a topic with one message every few
+// seconds.
 const (
-	// Queue.Contended becomes true when a low-traffic topic publishes within recentlyBusyDuration after another topic
-	// had a backlog. It stays true for contendedDuration, which is long enough to cover a topic with one message every
-	// few seconds.
-	recentlyBusyDuration = time.Second
-	contendedDuration    = 10 * time.Second
+	RecentlyBusyDuration = time.Second
+	ContendedDuration    = 10 * time.Second
 )
 
 // LightBytesPerTopic returns how many bytes one topic may add to a round and still count as light, which lets its items
@@ -86,6 +86,11 @@ func (q *Queue[T]) Empty() bool { return q.lightItems.empty() && q.busyTopics.Le
 // Contended reports whether a light topic has recently published while another topic was busy.
 func (q *Queue[T]) Contended() bool { return q.latestArrival < q.contendedUntil }
 
+// RecentlyBusy reports whether a topic was the last to have a backlog, at most RecentlyBusyDuration ago.
+func (q *Queue[T]) RecentlyBusy(topic uint16) bool {
+	return topic == q.lastBusyTopic && q.latestArrival < q.recentlyBusyUntil
+}
+
 // BeginRound resets the accounting for a new round. Call it when the gathering round is empty.
 func (q *Queue[T]) BeginRound() {
 	// While light items from an earlier round still wait, the per-topic counts are not reset. Otherwise one topic could
@@ -107,7 +112,7 @@ func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 		q.round.lightBytes += bytes
 		q.lightItems.push(n)
 		if topic != q.lastBusyTopic && q.latestArrival < q.recentlyBusyUntil {
-			q.contendedUntil = q.latestArrival + contendedDuration
+			q.contendedUntil = q.latestArrival + ContendedDuration
 		}
 		return
 	}
@@ -119,7 +124,7 @@ func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 }
 
 func (q *Queue[T]) noteBusy(topic uint16) {
-	q.lastBusyTopic, q.recentlyBusyUntil = topic, q.latestArrival+recentlyBusyDuration
+	q.lastBusyTopic, q.recentlyBusyUntil = topic, q.latestArrival+RecentlyBusyDuration
 }
 
 // ensureTopicState returns a topic's state, and creates it on first use. It resets bytesInRound if that count belongs

@@ -164,7 +164,7 @@ func TestQueue_ReservesSpaceOnlyBesideALightTopic(t *testing.T) {
 	wantFree("after a small item of the busy topic", false)
 	m.push(2, 1, 100)
 	wantFree("beside a light topic", true)
-	m.now += contendedDuration
+	m.now += ContendedDuration
 	wantFree("after the light topic has stopped", false)
 }
 
@@ -220,5 +220,19 @@ func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 		if rate := run(roundTrip); rate != diskRate || w.LimitBytes() > most {
 			t.Errorf("with a round trip of %v, the window of %d bytes allows %.0f bytes/s", roundTrip, w.LimitBytes(), rate)
 		}
+	}
+}
+
+// On a full link with deep buffers, the pings that measure the round trip wait behind the window's own bytes.
+func TestWindow_DoesNotGrowWithItsOwnQueue(t *testing.T) {
+	const linkRate, pathDelay = 10e6, 2 * time.Millisecond
+	w, roundTrip := NewCommitWindow(roundBytes), pathDelay
+	for now := windowResizeInterval; now < 10*time.Minute; now += windowResizeInterval {
+		w.RecordCommit(now, int(linkRate*windowResizeInterval.Seconds()))
+		w.Resize(now, roundTrip)
+		if w.LimitBytes() > 2*roundBytes {
+			t.Fatalf("after %v, the window has %d bytes", now, w.LimitBytes())
+		}
+		roundTrip = time.Duration(float64(w.LimitBytes()) / linkRate * float64(time.Second))
 	}
 }

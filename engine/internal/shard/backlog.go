@@ -17,6 +17,9 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 	for i := range b.topicSpans {
 		span := &b.topicSpans[i]
 		q.Push(b.readAt, span.topic, span, int(span.queuedBytes))
+		if q.shard.writesBehind {
+			q.shard.cfg.quietTopics.observe(b.readAt, span.topic, q.RecentlyBusy(span.topic))
+		}
 	}
 }
 
@@ -55,10 +58,14 @@ func (q *publishBacklog) appendPublishes() {
 }
 
 // busyTopicsMustWait reports whether topics with a backlog must pause. They pause whenever all bulk writes do. They also
-// pause while too many bytes are uncommitted, but only if low-traffic topics are publishing too.
+// pause while too many bytes are uncommitted, but only if low-traffic topics are publishing too, on any shard.
 func (q *publishBacklog) busyTopicsMustWait() bool {
-	l := q.shard.repl.leader()
-	return q.shard.mustPauseBulkWrites() || (l != nil && q.Contended() && l.commitWindowFull())
+	s := q.shard
+	if s.mustPauseBulkWrites() {
+		return true
+	}
+	l := s.repl.leader()
+	return l != nil && l.commitWindowFull() && (q.Contended() || s.cfg.quietTopics.contended(s.cfg.Now()))
 }
 
 // noteAppendedSince records the time of newly appended publishes in gatheringRoundHold, and charges their bytes to the

@@ -35,7 +35,8 @@ type Config struct {
 	DiskReserveBytes int64
 	// MaxWritebackLagBytes is how many committed bytes may wait for writeback before busy topics have to wait.
 	MaxWritebackLagBytes int64
-	// MaxUnflushedBytes is how many bytes of a leader's rounds may wait for its own disk before busy topics pause.
+	// MaxUnflushedBytes is how many bytes of a leader's rounds may wait for its own disk, or for their commit, before
+	// busy topics pause.
 	MaxUnflushedBytes int64
 	// FullRoundBytes is the size of a full round.
 	FullRoundBytes int
@@ -57,6 +58,7 @@ type Config struct {
 
 	contention       writeContention
 	slowDiskDetector slowDiskDetector
+	quietTopics      quietTopicDetector
 	// Memory is the pool from which the publish queues borrow, or nil. TopicName names a topic in its reports.
 	Memory    *budget.Pool
 	TopicName func(id uint16) string

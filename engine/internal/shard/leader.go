@@ -201,11 +201,14 @@ func (l *leader) measureCommit(round *replicaRound) {
 
 // commitWindowFull reports whether the bytes that are submitted but not yet committed have reached the limit of
 // l.commitWindow.
-func (l *leader) commitWindowFull() bool {
+func (l *leader) commitWindowFull() bool { return l.uncommittedBytes() >= l.commitWindow.LimitBytes() }
+
+// uncommittedBytes returns the size of the rounds that are submitted but not yet committed.
+func (l *leader) uncommittedBytes() int64 {
 	rounds, committed := &l.shard.inFlightRounds, l.repl.handedOverRoundCount()
 	if committed == rounds.Len() {
-		return false
+		return 0
 	}
 	oldest := &rounds.At(committed).repl
-	return l.repl.history.sealedBytes-oldest.cumulativeBytes+int64(oldest.round.Bytes()) >= l.commitWindow.LimitBytes()
+	return l.repl.history.sealedBytes - oldest.cumulativeBytes + int64(oldest.round.Bytes())
 }

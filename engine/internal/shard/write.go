@@ -58,18 +58,20 @@ func (s *Shard) fillRound() {
 // the largest round, because the last bulk write before the pause may be that large.
 const unflushedReserveBytes = 24 << 20
 
-// mustPauseBulkWrites reports whether writeback or a leader's journal lags, or publishes are throttled for a follower's
-// catch-up.
+// mustPauseBulkWrites reports whether writeback, a leader's journal or its commits lag, or publishes are throttled for a
+// follower's catch-up.
 func (s *Shard) mustPauseBulkWrites() bool {
-	unwritten := s.storeLoop.pendingWritebackBytes.Load()
+	unwritten, l := s.storeLoop.pendingWritebackBytes.Load(), s.repl.leader()
 	if s.writesBehind {
-		unflushed := s.journal.UnflushedBytes()
-		if unflushed > s.cfg.MaxUnflushedBytes {
+		waiting := s.journal.UnflushedBytes()
+		if l != nil {
+			waiting = max(waiting, l.uncommittedBytes())
+		}
+		if waiting > s.cfg.MaxUnflushedBytes {
 			return true
 		}
-		unwritten += unflushed // they stay in memory until their writeback too
+		unwritten += waiting // they stay in memory until their writeback too
 	}
-	l := s.repl.leader()
 	return unwritten > s.cfg.MaxWritebackLagBytes || (l != nil && l.mustThrottlePublishes())
 }
 
