@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -18,9 +19,11 @@ type Network struct {
 	changed chan struct{} // closed with each change
 	lost    [harness.ClusterSize][harness.ClusterSize]bool
 	delay   [harness.ClusterSize][harness.ClusterSize]time.Duration
-	doors   []*door
-	done    chan struct{}
-	errs    []error
+	// refusedShards is indexed by the lower node, which dials, then by the higher one and the shard.
+	refusedShards [harness.ClusterSize][harness.ClusterSize][peerwire.MaxLogLinks]bool
+	doors         []*door
+	done          chan struct{}
+	errs          []error
 }
 
 // door is where one node finds another.
@@ -88,6 +91,25 @@ func (n *Network) Isolate(node int, cut bool) {
 	})
 }
 
+// RefuseShard closes one shard's new connections between two nodes, or ends that. It does not work with peer TLS.
+func (n *Network) RefuseShard(a, b, shard int, refused bool) {
+	n.change(func() { n.refusedShards[min(a, b)][max(a, b)][shard] = refused })
+}
+
+// refuses reports whether the first bytes of a connection are a HELLO for a refused shard.
+func (n *Network) refuses(from, to int, first []byte) bool {
+	const laneOffset, indexOffset = peerwire.HeaderLen + 2, peerwire.HeaderLen + 3
+	if len(first) <= indexOffset {
+		return false
+	}
+	if h, err := peerwire.ParseHeader(first); err != nil || h.Kind != peerwire.KindHello {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return peerwire.Lane(first[laneOffset]) == peerwire.Log && n.refusedShards[from][to][first[indexOffset]]
+}
+
 func (n *Network) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -142,9 +164,12 @@ func (n *Network) carry(src, dst net.Conn, from, to int, ended chan<- struct{}) 
 	parcels := make(chan parcel, 256)
 	go func() {
 		defer close(parcels)
-		for {
+		for first := true; ; first = false {
 			b := make([]byte, 32<<10)
 			k, err := src.Read(b)
+			if first && n.refuses(from, to, b[:k]) {
+				return
+			}
 			if k > 0 {
 				_, delay, _ := n.state(from, to)
 				select {
