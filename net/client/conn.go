@@ -64,6 +64,7 @@ type conn struct {
 	interruptedPullsBefore   uint64 // 1 + number of the last PULL that was interrupted
 	usesProtocolV2           bool   // CONNECT has succeeded with protocol version 2
 	partialFrame             partialFrame
+	memoryWait               *memoryWait // nil unless partialFrame waits for memory
 	heldRequests             heldRequestQueue
 	timerEntry               wheelEntry
 	sampledKernelUnsentBytes int // bytes in the kernel's send buffer at kernelUnsentSampledAt
@@ -446,6 +447,14 @@ func (c *conn) beginClosing(until time.Duration) {
 	c.phase = phaseClosing
 	c.directWritesAllowed.Store(false) // the loop must notice when the last byte is sent
 	c.phaseDeadline = until
+	c.dropUnparsedInput()
+}
+
+// dropUnparsedInput discards the partial frame, and whatever waits behind it.
+func (c *conn) dropUnparsedInput() {
+	if c.memoryWait != nil {
+		c.memoryWait.end()
+	}
 	c.partialFrame.drop()
 	c.uploadBytes.Store(0)
 }
@@ -600,7 +609,7 @@ func (c *conn) copyBorrowedOutput() {
 
 // releaseResources frees the buffers, requests and output of a closed connection.
 func (c *conn) releaseResources() {
-	c.partialFrame.drop()
+	c.dropUnparsedInput()
 	c.heldRequests.drop()
 	c.responseObservers.notifyClosed()
 	c.writeMu.Lock() // no write may be in progress when the descriptor is closed and reused

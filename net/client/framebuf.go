@@ -3,7 +3,6 @@ package client
 import (
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/budget"
@@ -14,8 +13,8 @@ import (
 // any CONNECT and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest
 // class its capacity is at most about four times what has arrived. A declared length alone allocates nothing.
 var frameBufferSizeClasses = [...]int{
-	4 << 10, 16 << 10, maxConnectFrameBytes, 256 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20, 8 << 20,
-	protocol.MaxFrameSize,
+	4 << 10, 16 << 10, maxConnectFrameBytes, 256 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20, 5 << 20, 6 << 20,
+	8 << 20, protocol.MaxFrameSize,
 }
 
 func frameSizeClass(n int) (class int) {
@@ -25,7 +24,22 @@ func frameSizeClass(n int) (class int) {
 	return class
 }
 
+const (
+	// Publishes of up to maxModerateFrameBytes may grow into a further 1/moderateFrameDivisor of the budget, so that
+	// they do not wait behind larger ones.
+	maxModerateFrameBytes = 2 << 20
+	moderateFrameDivisor  = 8
+	// Waiting connections may together have unparsed input of 1/waitingInputDivisor of the memory pool, and at least
+	// minWaitingInputBytes.
+	waitingInputDivisor  = 4
+	minWaitingInputBytes = 16 << 20
+)
+
 // framePool allocates frame buffers, and has the budgets that they are charged to.
+//
+// Half of partialFrameBudget is for publishes that are charged as their buffers grow. A crowd can fill that with parts
+// of frames, none of which can be completed. So the other half is for reservations of whole frames, which are granted
+// in turn. A frame with a reservation needs no more of this budget, so waiting cannot deadlock.
 type framePool struct {
 	// unauthenticatedBudget is for incomplete frames before CONNECT, so that those cannot exhaust the other budgets.
 	unauthenticatedBudget *budget.Share
@@ -33,6 +47,13 @@ type framePool struct {
 	smallFrameBudget   *budget.Share
 	partialFrameBudget *budget.Share // all other incomplete frames
 	engineOwnedBudget  *budget.Share // large frames and full read blocks not yet released, and held requests
+
+	memory *budget.Pool
+	// reservedBytes is the part of partialFrameBudget that reservations hold.
+	reservedBytes atomic.Int64
+	// Incomplete publishes wait in reservationQueue, and complete ones in handOverQueue for engineOwnedBudget.
+	reservationQueue, handOverQueue waitQueue
+	waitingInputBytes               atomic.Int64
 
 	// partialBufferBytes is the capacity of the buffers that have not been handed over.
 	partialBufferBytes atomic.Int64
@@ -44,32 +65,90 @@ func (p *framePool) openBudgets(o *Options, nameLargestUpload func(*budget.Usage
 		budget.Spec{Name: "client_logins", Kind: budget.Fixed, Max: unauthenticatedFrameBytes})
 	p.smallFrameBudget = o.Memory.Open(
 		budget.Spec{Name: "client_small_uploads", Kind: budget.Priority, Max: smallFrameReserveBytes})
-	p.partialFrameBudget = o.Memory.Open(
-		budget.Spec{Name: "client_uploads", Max: o.PartialBytes, Describe: nameLargestUpload})
-	p.engineOwnedBudget = o.Memory.Open(budget.Spec{Name: "client_publishes", Max: o.OwnedBytes})
+	p.partialFrameBudget = o.Memory.Open(budget.Spec{
+		Name: "client_uploads", Max: o.PartialBytes,
+		Describe: func(u *budget.Usage) {
+			u.Waiting = int(p.reservationQueue.length.Load())
+			nameLargestUpload(u)
+		},
+	})
+	p.engineOwnedBudget = o.Memory.Open(budget.Spec{
+		Name: "client_publishes", Max: o.OwnedBytes,
+		Describe: func(u *budget.Usage) { u.Waiting = int(p.handOverQueue.length.Load()) },
+	})
+	p.memory = o.Memory
+}
+
+func (p *framePool) maxWaitingInputBytes() int64 {
+	return min(max(p.memory.Size()/waitingInputDivisor, minWaitingInputBytes), p.partialFrameBudget.Max())
 }
 
 // frameCharge is memory that a frame holds in a budget.
 type frameCharge struct {
 	budget *budget.Share
 	bytes  int64
+	// reserved is set if the charge is a reservation for the whole frame.
+	reserved bool
 }
 
-// chargeFrame reserves the memory for a buffer of n bytes. ok is false if the budgets are exhausted. A frame that is
-// no publish may exceed what the pool has left, because clients do not retry those.
-func (p *framePool) chargeFrame(op protocol.Op, n int, authenticated bool) (_ frameCharge, ok bool) {
+// chargeFrame charges a buffer of n bytes for c's partial frame. ok is false if the budgets are exhausted. A frame that
+// is no publish does not wait, so it may exceed what the pool has left.
+func (p *framePool) chargeFrame(c *conn, n int) (_ frameCharge, ok bool) {
 	bytes := int64(frameBufferSizeClasses[frameSizeClass(n)])
 	switch {
-	case !authenticated:
-		return frameCharge{p.unauthenticatedBudget, bytes}, p.unauthenticatedBudget.TryAdd(bytes)
+	case c.phase == phaseConnecting:
+		return frameCharge{budget: p.unauthenticatedBudget, bytes: bytes}, p.unauthenticatedBudget.TryAdd(bytes)
 	case n <= maxConnectFrameBytes && p.smallFrameBudget.TryAdd(bytes):
-		return frameCharge{p.smallFrameBudget, bytes}, true
-	case carriesMessages(op):
-		return frameCharge{p.partialFrameBudget, bytes}, p.partialFrameBudget.TryAdd(bytes)
+		return frameCharge{budget: p.smallFrameBudget, bytes: bytes}, true
+	case carriesMessages(c.partialFrame.op):
+		return p.chargePublish(c, bytes)
 	default:
-		return frameCharge{p.partialFrameBudget, bytes},
+		return frameCharge{budget: p.partialFrameBudget, bytes: bytes},
 			p.partialFrameBudget.TryAddWithin(bytes, p.partialFrameBudget.Max())
 	}
+}
+
+// chargePublish charges the bytes of a publish's next buffer, or else reserves its whole frame.
+func (p *framePool) chargePublish(c *conn, bytes int64) (_ frameCharge, ok bool) {
+	share, frameLen := p.partialFrameBudget, c.partialFrame.frameLen
+	limit, reserved := share.Limit(), p.reservedBytes.Load()
+	growthLimit := limit / 2
+	if frameLen <= maxModerateFrameBytes {
+		growthLimit += limit / moderateFrameDivisor
+	}
+	if share.TryAddWithin(bytes, min(reserved+growthLimit, share.Max())) {
+		return frameCharge{budget: share, bytes: bytes}, true
+	}
+	if !p.reservationQueue.isNext(c) {
+		return frameCharge{budget: share}, false
+	}
+	// A single reservation may have any size, so that no limit refuses a message permanently.
+	whole := int64(frameBufferSizeClasses[frameSizeClass(frameLen)])
+	if p.reservedBytes.Add(whole) > max(limit/2, whole) {
+		p.reservedBytes.Add(-whole)
+		return frameCharge{budget: share}, false
+	}
+	share.Add(whole)
+	return frameCharge{budget: share, bytes: whole, reserved: true}, true
+}
+
+// releaseCharge returns a charge, and wakes the connection that is next in line for it.
+func (p *framePool) releaseCharge(charge frameCharge) {
+	charge.budget.Add(-charge.bytes)
+	if charge.reserved {
+		p.reservedBytes.Add(-charge.bytes)
+		p.reservationQueue.wakeFirst()
+	} else if charge.budget == p.engineOwnedBudget {
+		p.handOverQueue.wakeFirst()
+	}
+}
+
+// mayHandOver reports whether c's complete publish need not wait for the engine to release others. It waits only for
+// the memory pool. At the budget's own maximum, handOver refuses it.
+func (p *framePool) mayHandOver(c *conn) bool {
+	owned := p.engineOwnedBudget
+	limit := owned.Limit()
+	return limit == owned.Max() || (owned.Used() < limit && p.handOverQueue.isNext(c))
 }
 
 func carriesMessages(op protocol.Op) bool {
@@ -111,19 +190,19 @@ func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
 		return nil, true
 	}
 	size, owned := int64(cap(f.b)), f.pool.engineOwnedBudget
-	if !owned.TryAdd(size) {
+	if !owned.TryAddWithin(size, owned.Max()) {
 		owned.NoteShortage()
 		return nil, false
 	}
-	f.charge.budget.Add(-f.charge.bytes)
+	f.pool.releaseCharge(f.charge)
 	f.pool.partialBufferBytes.Add(-size)
-	f.charge, f.handedOver = frameCharge{owned, size}, true
+	f.charge, f.handedOver = frameCharge{budget: owned, bytes: size}, true
 	return f, true
 }
 
 // Release gives the buffer back; it must not be used afterwards. It implements coord.Releaser.
 func (f *frameBuf) Release() {
-	f.charge.budget.Add(-f.charge.bytes)
+	f.pool.releaseCharge(f.charge)
 	if !f.handedOver {
 		f.pool.partialBufferBytes.Add(-int64(cap(f.b)))
 	}
@@ -141,14 +220,13 @@ type partialFrame struct {
 	buf                 *frameBuf
 	// bytesToSkip is what has yet to arrive of a frame for which there is no memory. buf is then nil.
 	bytesToSkip int
-	// checkAt is when checkProgress is due, and bytesAtCheck what had arrived at its last call.
-	checkAt      time.Duration
-	bytesAtCheck int
 }
 
 func (p *partialFrame) inProgress() bool {
 	return p.headerBytesReceived > 0 || p.buf != nil || p.bytesToSkip > 0
 }
+
+func (p *partialFrame) isComplete() bool { return p.buf != nil && len(p.buf.b) == p.frameLen }
 
 func (p *partialFrame) bytesReceived() int {
 	if p.buf != nil {
@@ -162,31 +240,27 @@ func (p *partialFrame) hasLargeRemainder() bool {
 	return p.buf != nil && p.frameLen-len(p.buf.b) >= minDirectReadBytes
 }
 
-// reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It
-// returns 0 if the budget is exhausted.
-//
-// A frame that outgrows the small buffers is charged for its whole length. Otherwise a crowd could fill the budget with
-// halves of frames, none of which can be completed.
-func (p *partialFrame) reserve(pool *framePool, arriving int, authenticated bool) int {
+// growPartialFrame grows the frame's buffer, if necessary, for the arriving bytes that belong to the frame, and returns
+// their number. It returns 0 if the budget is exhausted.
+func (c *conn) growPartialFrame(arriving int) int {
+	p, pool := &c.partialFrame, &c.srv.framePool
 	have := p.bytesReceived()
 	take := min(arriving, p.frameLen-have)
 	if p.buf != nil && cap(p.buf.b)-have >= take {
 		return take
 	}
 	size := min(max(have+take, 3*have), p.frameLen)
-	var charge frameCharge
-	if p.buf != nil && p.buf.charge.bytes >= int64(p.frameLen) {
-		charge, p.buf.charge.bytes = p.buf.charge, 0
-	} else {
-		needed, ok := size, false
-		if size > maxConnectFrameBytes {
-			needed = p.frameLen
-		}
-		if charge, ok = pool.chargeFrame(p.op, needed, authenticated); !ok {
+	charge, ok := pool.chargeFrame(c, size)
+	if !ok {
+		if c.memoryWait == nil { // a retry is no new shortage
 			charge.budget.NoteShortage()
-			return 0
 		}
+		return 0
 	}
+	if charge.reserved {
+		size = p.frameLen
+	}
+	c.uploadBytes.Store(charge.bytes)
 	next := pool.get(size, charge)
 	if p.buf != nil {
 		next.b = append(next.b, p.buf.b...)
@@ -197,25 +271,6 @@ func (p *partialFrame) reserve(pool *framePool, arriving int, authenticated bool
 	}
 	p.buf = next
 	return take
-}
-
-// isChargedAhead reports whether the frame is charged for more than its buffer.
-func (p *partialFrame) isChargedAhead() bool {
-	return p.buf != nil && p.buf.charge.bytes > int64(cap(p.buf.b))
-}
-
-// checkProgress returns the frame's charge. If nothing has arrived for an interval, it first lowers that to the buffer's
-// size, so that stalled uploads keep no memory from others. The frame must be charged ahead.
-func (p *partialFrame) checkProgress(now, interval time.Duration) int64 {
-	charge := &p.buf.charge
-	if now >= p.checkAt {
-		if len(p.buf.b) == p.bytesAtCheck {
-			charge.budget.Add(int64(cap(p.buf.b)) - charge.bytes)
-			charge.bytes = int64(cap(p.buf.b))
-		}
-		p.checkAt, p.bytesAtCheck = now+interval, len(p.buf.b)
-	}
-	return charge.bytes
 }
 
 // skip releases the frame's buffer, and has the rest of the frame discarded as it arrives.

@@ -68,6 +68,10 @@ func (c *conn) parseBlockFrames(b []byte) {
 // owner owns the memory of b. If it is nil, b is valid only during the call.
 func (c *conn) handleWholeFrames(b []byte, owner frameOwner) (tail []byte) {
 	for len(b) > 0 && c.acceptsFrames() {
+		if w := c.memoryWait; w != nil {
+			w.unparsed = append(w.unparsed, b...)
+			return nil
+		}
 		if c.partialFrame.inProgress() {
 			b = c.continuePartialFrame(b)
 			continue
@@ -117,8 +121,12 @@ func (c *conn) beginPartialFrame(b []byte) {
 	}
 	p.frameLen, _, _ = protocol.FrameLen(b)
 	p.op = protocol.Op(b[protocol.LengthSize])
-	if c.enforcePreConnectLimits(p.op, p.frameLen) {
-		c.appendToPartialFrame(b)
+	if !c.enforcePreConnectLimits(p.op, p.frameLen) {
+		return
+	}
+	rest := c.appendToPartialFrame(b)
+	if w := c.memoryWait; w != nil {
+		w.unparsed = append(w.unparsed, rest...)
 	}
 }
 
@@ -165,24 +173,21 @@ func (c *conn) appendToPartialFrame(b []byte) []byte {
 	if c.partialFrame.bytesToSkip > 0 {
 		return c.skipFrameBytes(b)
 	} else if n == 0 {
-		return nil
+		return b
 	}
 	buf := c.partialFrame.buf
 	buf.b = append(buf.b, b[:n]...)
 	return b[n:]
 }
 
-// reserveFrameSpace calls partialFrame.reserve. If the budget is exhausted, it returns 0. A publish is then skipped,
-// and any other frame closes the connection.
+// reserveFrameSpace calls growPartialFrame. If the budget is exhausted, it returns 0. A publish then waits, and any
+// other frame closes the connection.
 func (c *conn) reserveFrameSpace(arriving int) int {
-	p := &c.partialFrame
-	n := p.reserve(&c.srv.framePool, arriving, c.phase != phaseConnecting)
+	n := c.growPartialFrame(arriving)
 	switch {
 	case n > 0:
-		c.uploadBytes.Store(p.buf.charge.bytes)
-	case carriesMessages(p.op):
-		p.skip()
-		c.uploadBytes.Store(0)
+	case carriesMessages(c.partialFrame.op):
+		beginMemoryWait(c, &c.srv.framePool.reservationQueue)
 	default:
 		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull,
 			"connection closed: memory limit for incomplete frames reached", slog.String("remote", c.addr))
@@ -190,6 +195,13 @@ func (c *conn) reserveFrameSpace(arriving int) int {
 			"the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
 	}
 	return n
+}
+
+// refusePartialPublish discards the partial frame, a publish that cannot wait for memory any longer.
+func (c *conn) refusePartialPublish() {
+	c.partialFrame.skip()
+	c.uploadBytes.Store(0)
+	c.skipFrameBytes(nil) // the frame may be complete already
 }
 
 // skipFrameBytes discards the start of b, which belongs to a publish for which there is no memory, and returns the
@@ -211,12 +223,22 @@ func (c *conn) skipFrameBytes(b []byte) []byte {
 	return b[n:]
 }
 
-// handleFrameIfComplete handles the partial frame if all of it has arrived.
+// handleFrameIfComplete handles the partial frame if all of it has arrived. A large publish may have to wait first.
 func (c *conn) handleFrameIfComplete() {
-	buf := c.partialFrame.buf
-	if buf == nil || len(buf.b) < c.partialFrame.frameLen {
-		return
+	p, pool := &c.partialFrame, &c.srv.framePool
+	switch {
+	case !p.isComplete():
+	case p.frameLen >= minHandOverFrameBytes && (p.op == protocol.OpPub || p.op == protocol.OpPubBatch) &&
+		!pool.mayHandOver(c):
+		pool.engineOwnedBudget.NoteShortage()
+		beginMemoryWait(c, &pool.handOverQueue)
+	default:
+		c.handleCompletedFrame()
 	}
+}
+
+func (c *conn) handleCompletedFrame() {
+	buf := c.partialFrame.buf
 	c.partialFrame = partialFrame{}
 	c.uploadBytes.Store(0)
 	if !c.handleFrame(protocol.Op(buf.b[protocol.LengthSize]), buf.b[protocol.HeaderSize:], buf) {
@@ -228,7 +250,7 @@ func (c *conn) handleFrameIfComplete() {
 // returns false if the client has closed or the socket is broken.
 func (c *conn) readLargeFrame() bool {
 	p := &c.partialFrame
-	for left := maxConnBytesPerTurn; left > 0 && p.hasLargeRemainder(); {
+	for left := maxConnBytesPerTurn; left > 0 && p.hasLargeRemainder() && c.memoryWait == nil; {
 		if len(p.buf.b) == cap(p.buf.b) && c.reserveFrameSpace(1) == 0 {
 			return true
 		}

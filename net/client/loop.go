@@ -23,6 +23,7 @@ type loop struct {
 	srv        *Server
 	gnetLoop   gnet.EventLoop
 	wakeSocket *wakeSocket
+	readSwitch readSwitch
 
 	// Owned by the event loop.
 	ingress               Ingress
@@ -58,7 +59,7 @@ type loop struct {
 
 func newLoop(s *Server, gl gnet.EventLoop) *loop {
 	l := &loop{
-		srv: s, gnetLoop: gl, wakeSocket: s.wakeSockets[gl],
+		srv: s, gnetLoop: gl, wakeSocket: s.wakeSockets[gl], readSwitch: newReadSwitch(gl),
 		ingress: s.opts.Handler.NewIngress(),
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
@@ -250,9 +251,12 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 	return gnet.None
 }
 
-// serviceConn submits c's validated requests, writes its output and schedules its timer. It returns false if c must be
-// destroyed.
+// serviceConn retries c's waiting publish, submits its validated requests, writes its output and schedules its timer.
+// It returns false if c must be destroyed.
 func (l *loop) serviceConn(c *conn) bool {
+	if c.memoryWait != nil && !c.memoryWait.retry() {
+		return false
+	}
 	if c.heldRequests.hasRequests() {
 		c.submitHeldRequests()
 		if l.ingressNeedsFlush {

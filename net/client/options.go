@@ -109,8 +109,8 @@ type Options struct {
 	// connection is closed with 0x4007 if its copied bytes exceed both the part that no copies use and 64 KiB.
 	OutboundBytes int64
 	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. A publish
-	// that would exceed it gets 0x4001, and any other frame closes its connection with that code. Frames of up to 64 KiB
-	// have 32 MiB more.
+	// that does not fit waits for up to HalfFrame, and then gets 0x4001. Any other frame closes its connection with that
+	// code. Frames of up to 64 KiB have 32 MiB more.
 	PartialBytes int64
 	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A publish
 	// that would exceed it gets 0x4001. Requests that wait for the validation of a batch count too, and so do full read

@@ -93,7 +93,7 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 	for {
 		// The rest of a large frame goes straight to its buffer, which saves a copy.
 		into := c.partialFrame.freeSpace()
-		inFrame := len(into) >= tlsio.RecordBytes
+		inFrame := len(into) >= tlsio.RecordBytes && c.memoryWait == nil
 		if !inFrame {
 			into = c.loop.plaintextScratch
 		}
@@ -106,7 +106,7 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 		switch {
 		case errors.Is(err, io.EOF):
 			c.clientHalfClosed = true
-			return false
+			return c.memoryWait != nil // the end of the wait closes it
 		case err != nil:
 			c.failTLS(err)
 			return true

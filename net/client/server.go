@@ -393,9 +393,9 @@ func (s *Server) OnClose(g gnet.Conn, err error) gnet.Action {
 
 func shutdownWrite(fd int) bool { return unix.Shutdown(fd, unix.SHUT_WR) == nil }
 
-// kernelUnsentBytes returns the bytes in a socket's send buffer, or 0 if that cannot be determined.
-func kernelUnsentBytes(fd int) int {
-	n, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+// kernelQueueBytes returns the bytes in a socket's queue, SIOCOUTQ or SIOCINQ, or 0 if that cannot be determined.
+func kernelQueueBytes(fd int, queue uint) int {
+	n, err := unix.IoctlGetInt(fd, queue)
 	if err != nil {
 		return 0
 	}

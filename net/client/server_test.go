@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -468,58 +467,6 @@ func TestServer_PartialFrameMemoryGrowsWithTheBytes(t *testing.T) {
 		awaitStats(t, s, "the memory is in proportion to them", func(st Stats) bool {
 			return st.PartialBytes <= int64(max(4*sent, 4<<10))
 		})
-	}
-}
-
-func TestServer_APublishBeyondThePartialFrameBudgetIsRefused(t *testing.T) {
-	t.Parallel()
-	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
-	big := pubFrame(nil, 1, make([]byte, protocol.MaxValueLen))
-	first := connect(t, s)
-	go func() { _, _ = first.conn.Write(big[:len(big)-1]) }()
-	awaitStats(t, s, "the first frame takes its memory", func(st Stats) bool { return st.PartialBytes >= 16<<20 })
-	second := connect(t, s)
-	go func() { _, _ = second.conn.Write(pubFrame(bytes.Clone(big), 2, make([]byte, 60<<10))) }()
-	second.expectErr(protocol.CodeBackpressure, protocol.OpPub)
-	second.expectPub(2)
-	other, request := connect(t, s), bytes.Clone(big)
-	request[protocol.LengthSize] = byte(protocol.OpDeclare)
-	go func() { _, _ = other.conn.Write(request) }()
-	other.expectErr(protocol.CodeBackpressure, 0)
-	other.expectEOF()
-	first.send(big[len(big)-1:])
-	first.expectPub(1)
-}
-
-func TestPartialFrame_AStalledUploadKeepsOnlyItsBuffer(t *testing.T) {
-	var pool framePool
-	pool.openBudgets(&Options{PartialBytes: 1 << 30, OwnedBytes: 1 << 30, Memory: budget.NewPool(16<<20, nil)}, nil)
-	receive := func(p *partialFrame, n int) bool {
-		if p.reserve(&pool, n, true) == 0 {
-			return false
-		}
-		p.buf.b = p.buf.b[:len(p.buf.b)+n]
-		return true
-	}
-	stalled, other := &partialFrame{op: protocol.OpPub, frameLen: 16e6}, &partialFrame{op: protocol.OpPub, frameLen: 16e6}
-	receive(stalled, 100_000)
-	for second := range time.Duration(3) {
-		receive(stalled, 1)
-		stalled.checkProgress(second*time.Second, time.Second)
-		if receive(other, 100_000) {
-			t.Fatal("an upload that makes progress has lost its memory")
-		}
-	}
-	if stalled.checkProgress(3*time.Second, time.Second) != 256<<10 || !receive(other, 100_000) {
-		t.Fatal("a stalled upload keeps another one out")
-	}
-	if receive(stalled, 300_000) {
-		t.Error("the stalled upload has grown beyond the budget")
-	}
-	stalled.skip()
-	other.drop()
-	if used := pool.partialFrameBudget.Used(); used != 0 {
-		t.Errorf("%d bytes are still charged", used)
 	}
 }
 

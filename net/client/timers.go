@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,9 +17,6 @@ const maxShutdownWait = time.Hour
 
 // progressSamplesPerTimeout is how often a full socket's progress is measured within Options.SlowConsumer.
 const progressSamplesPerTimeout = 8
-
-// uploadChecksPerTimeout is how often a large frame's progress is checked within Options.HalfFrame.
-const uploadChecksPerTimeout = 20
 
 // AllowSilence lengthens the timeouts that a worker with a blocked thread would run into. Only the coordinator calls it.
 func (c *conn) AllowSilence(d time.Duration) { c.allowedSilence.Store(int64(c.timeout(d))) }
@@ -53,16 +52,13 @@ func (c *conn) nextDeadline() time.Duration {
 	if c.partialFrame.inProgress() {
 		due = min(due, c.partialFrameSince+c.timeout(o.HalfFrame))
 	}
-	if c.partialFrame.isChargedAhead() {
-		due = min(due, c.partialFrame.checkAt)
-	}
 	if c.socketFull && c.phase < phaseClosing {
 		due = min(due, c.kernelUnsentSampledAt+o.SlowConsumer/progressSamplesPerTimeout)
 	}
 	if c.socketFull {
 		due = min(due, c.nextBorrowedCopyAt)
 	}
-	if c.deliveriesPaused() || c.outputAccount.needsTicks() {
+	if c.deliveriesPaused() || c.outputAccount.needsTicks() || c.memoryWait != nil {
 		due = min(due, c.loop.now)
 	}
 	return due
@@ -79,13 +75,16 @@ func (c *conn) sampleOutputProgress() {
 }
 
 // kernelUnsentBytes returns the bytes in the send buffers between the loop and the client.
-func (c *conn) kernelUnsentBytes() int {
-	n := kernelUnsentBytes(c.fd)
+func (c *conn) kernelUnsentBytes() int { return c.kernelQueueBytes(unix.SIOCOUTQ) }
+
+// kernelQueueBytes sums one queue, SIOCOUTQ or SIOCINQ, of the sockets between the loop and the client.
+func (c *conn) kernelQueueBytes(queue uint) int {
+	n := kernelQueueBytes(c.fd, queue)
 	if c.wsSocket == nil {
 		return n
 	}
 	if raw, err := c.wsSocket.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { n += kernelUnsentBytes(int(fd)) }) // a closed one holds nothing
+		_ = raw.Control(func(fd uintptr) { n += kernelQueueBytes(int(fd), queue) }) // a closed one holds nothing
 	}
 	return n
 }
@@ -96,9 +95,6 @@ func (c *conn) handleDeadlines() bool {
 	c.enforceTokenExpiry()
 	c.resumeDeliveries()
 	c.advanceOutputTurn()
-	if c.partialFrame.isChargedAhead() {
-		c.uploadBytes.Store(c.partialFrame.checkProgress(now, o.HalfFrame/uploadChecksPerTimeout))
-	}
 	stuck := c.socketFull && c.phase < phaseClosing
 	if stuck {
 		c.sampleOutputProgress()
@@ -113,6 +109,9 @@ func (c *conn) handleDeadlines() bool {
 			slog.String("client", c.String()), slog.Duration("for", now-c.lastOutputProgressAt))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.beginClosing(now + o.Linger)
+		return true
+	}
+	if c.memoryWait != nil { // the client is silent because it is not read
 		return true
 	}
 	if c.partialFrame.inProgress() && now-c.partialFrameSince >= c.timeout(o.HalfFrame) {

@@ -164,8 +164,7 @@ func TestDoctor_NamesTheHolderOfAFullBudget(t *testing.T) {
 		frozen, err := plainDial(ctx, "tcp", f.Addrs())
 		check(t, err)
 		t.Cleanup(func() { _ = frozen.Close() })
-		_, err = frozen.Write(halfOfLargestPublish())
-		check(t, err)
+		go func() { _, _ = frozen.Write(halfOfLargestPublish()) }() // it blocks while the upload waits for memory
 		stdout, _, _ := site.Run(t, "", site.Program(t, "mortarmq"), "doctor", "--json", "--duration", "1ms", "--admin", f.AdminAddrs(), t.TempDir())
 		var findings []struct{ Check, Status, Detail string }
 		check(t, json.Unmarshal([]byte(stdout), &findings))

@@ -13,6 +13,8 @@ import (
 // has its own budget, so that a full one never stops the calls that would drain it.
 type Memory struct {
 	Sessions, Requests, Deliveries, Responses, Receipts *Budget
+	// uploads holds large requests until they are charged to Requests; see Upload.
+	uploads *budget.Share
 	// turns paces receives while Deliveries is contended. Nobody knows the size of what a receive will bring. If all
 	// asked at once, the leader would queue more than it can hold, for calls that end before it is read.
 	turns *Budget
@@ -34,6 +36,7 @@ func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
 			"responses that consumers have yet to read", reserve),
 		Receipts: newBudget(pool, budget.Spec{Name: "gateway_receipts", Kind: lasting, Max: 128 << 20},
 			"receipts of unacknowledged messages", 0),
+		uploads:   pool.Open(budget.Spec{Name: "gateway_uploads", Max: maxUploadBytes}),
 		turns:     newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
 		blindRead: make(chan struct{}, 1),
 	}

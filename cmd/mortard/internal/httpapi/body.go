@@ -24,7 +24,7 @@ func checkBody(r *http.Request, takesBody bool) (values int, refusal *huma.Error
 	values = countValues(body)
 	switch text := string(bytes.TrimSpace(body[:min(len(body), 64)])); {
 	case err != nil:
-		return 0, problem(http.StatusBadRequest, "reading the request: %v", err)
+		return 0, unreadableBody(err)
 	case !takesBody && text != "" && text != "{}":
 		return 0, problem(http.StatusBadRequest, "this operation takes no body: give its options as query parameters")
 	case len(body) == maxBodyBytes:
@@ -36,6 +36,10 @@ func checkBody(r *http.Request, takesBody bool) (values int, refusal *huma.Error
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	return values, checkChange(r, body)
+}
+
+func unreadableBody(err error) *huma.ErrorModel {
+	return problem(http.StatusBadRequest, "reading the request: %v", err)
 }
 
 // countValues returns an upper bound on the array elements and object members in JSON text.

@@ -34,7 +34,7 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 			writeProblem(w, problemOf(err))
 			return
 		}
-		if held.request > 0 { // the wait for memory does not count against the upload
+		if held.request > 0 && !held.hasWholeBody { // the wait for memory does not count against the upload
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		}
 		values, refusal := checkBody(r, takesBody)

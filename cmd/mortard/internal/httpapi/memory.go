@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"unicode/utf8"
 
@@ -30,6 +31,8 @@ type charges struct {
 	memory            *gateway.Memory
 	user              string
 	request, response int
+	// hasWholeBody is set if reserve has read the body to its end.
+	hasWholeBody bool
 }
 
 type chargesKey struct{}
@@ -38,9 +41,21 @@ func chargesOf(ctx context.Context) *charges { return ctx.Value(chargesKey{}).(*
 
 // reserve waits for the memory that an operation is known to need before it runs.
 func (c *charges) reserve(r *http.Request, operation string) error {
+	length := maxLength(r)
+	if length > gateway.SmallMessageBytes {
+		upload := c.memory.NewUpload(length)
+		defer upload.Release()
+		received, whole, err := bufferBody(r, &upload)
+		if err != nil {
+			return unreadableBody(err)
+		}
+		if whole {
+			length, c.hasWholeBody = received, true
+		}
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	if n := bodyCost(maxLength(r)); n > 0 {
+	if n := bodyCost(length); n > 0 {
 		if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
 			return err
 		}
@@ -110,6 +125,29 @@ func (c *charges) reserveValues(ctx context.Context, values int) error {
 func (c *charges) release() {
 	c.memory.Requests.Add(c.user, -c.request)
 	c.memory.Responses.Add(c.user, -c.response)
+}
+
+// bufferBody reads as much of r's body as the upload has memory for. r.Body still returns all of it afterwards.
+func bufferBody(r *http.Request, upload *gateway.Upload) (received int, whole bool, err error) {
+	var pieces net.Buffers
+	for err == nil {
+		piece, filled := make([]byte, upload.NextPiece()), 0
+		if len(piece) == 0 {
+			break
+		}
+		for filled < len(piece) && err == nil { // io.ReadFull would not distinguish the end from a truncated body
+			var n int
+			n, err = r.Body.Read(piece[filled:])
+			filled += n
+		}
+		pieces = append(pieces, piece[:filled])
+		received += filled
+	}
+	r.Body = io.NopCloser(io.MultiReader(&pieces, r.Body))
+	if errors.Is(err, io.EOF) {
+		return received, true, nil
+	}
+	return received, false, err
 }
 
 // maxLength returns a bound on the length of r's body. It reads the start of a chunked one, which is usually small.

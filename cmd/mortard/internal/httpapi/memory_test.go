@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -59,8 +60,29 @@ func TestCharges_APageShrinksInAFullBudget(t *testing.T) {
 	})
 }
 
-func TestCharges_ASmallChunkedBodyIsFree(t *testing.T) {
-	for length, want := range map[int]int{0: 0, smallBody: 0, 3 * smallBody: bodyCost(maxBodyBytes)} {
+func TestCharges_ABodyBeyondTheMemoryForUploadsArrivesIntact(t *testing.T) {
+	pool, text := budget.NewPool(1<<20, nil), strings.Repeat("0123456", 300_000)
+	r := &http.Request{ContentLength: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}
+	held := charges{memory: gateway.NewMemory(pool, budget.Fixed)}
+	if err := held.reserve(r, "publish"); err != nil || held.hasWholeBody || pool.Used() != int64(bodyCost(len(text))) {
+		t.Errorf("%+v holds %d bytes: %v", held, pool.Used(), err)
+	}
+	if body, err := io.ReadAll(r.Body); err != nil || string(body) != text {
+		t.Errorf("the body has changed: %v", err)
+	}
+}
+
+func TestCharges_ATruncatedUploadIsABadRequest(t *testing.T) {
+	pool := budget.NewPool(1<<30, nil)
+	r := &http.Request{ContentLength: 1e6, Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))}
+	held := charges{memory: gateway.NewMemory(pool, budget.Fixed)}
+	if err := held.reserve(r, "publish"); err == nil || problemOf(err).Status != http.StatusBadRequest || pool.Used() != 0 {
+		t.Errorf("got %v, and %d bytes are charged", err, pool.Used())
+	}
+}
+
+func TestCharges_AChunkedBodyIsChargedByItsLength(t *testing.T) {
+	for length, want := range map[int]int{0: 0, smallBody: 0, 3 * smallBody: bodyCost(3 * smallBody), 1e6: bodyCost(1e6)} {
 		r := &http.Request{ContentLength: -1, Body: io.NopCloser(strings.NewReader(strings.Repeat("x", length)))}
 		held := charges{memory: gateway.NewMemory(nil, budget.Fixed)}
 		if err := held.reserve(r, "receive"); err != nil || held.request != want {

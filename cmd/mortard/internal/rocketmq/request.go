@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -81,14 +82,11 @@ func (r *requestReader) read(request proto.Message) error {
 			"message bodies", length, maxRequestBytes, maxBodyBytes)
 	}
 	// Sends that fill the memory must not stop receives and ACKs. maxCalls bounds the small ones.
-	if _, sends := request.(*pb.SendMessageRequest); sends || length > smallRequestBytes {
-		if err := r.reserve(int(length)); err != nil {
-			return err
-		}
-	}
-	pieces, err := r.readBody(int(length))
+	_, sends := request.(*pb.SendMessageRequest)
+	pieces, err := r.readBody(int(length), sends || length > smallRequestBytes)
 	if err != nil {
-		return r.interrupted(err)
+		pieces.Free()
+		return err
 	}
 	whole := pieces.MaterializeToBuffer(buffers)
 	pieces.Free()
@@ -96,12 +94,48 @@ func (r *requestReader) read(request proto.Message) error {
 	return r.decode(whole.ReadOnlyData(), request)
 }
 
-// readBody closes the connection if a large request stalls. Nothing else interrupts the read and frees its reservation.
-func (r *requestReader) readBody(length int) (mem.BufferSlice, error) {
-	if length > smallRequestBytes {
+// readBody reads a request, and reserves its memory if it is charged. The caller frees the result, even after an error.
+func (r *requestReader) readBody(length int, charged bool) (body mem.BufferSlice, err error) {
+	if length > smallRequestBytes { // nothing else interrupts a stalled read and frees its memory
 		defer time.AfterFunc(maxUploadTime, func() { r.who.conn.drop(errSlowUpload) }).Stop()
 	}
-	return r.frames.Read(length)
+	memory := r.who.conn.memory
+	upload := memory.NewUpload(length)
+	// Each piece can cost a round trip, because the client may send only what is being read.
+	if length > streamWindow && !memory.MayReserveAhead(length) {
+		body, err = r.readPieces(&upload)
+	}
+	if err == nil && charged {
+		err = r.reserve(length)
+	}
+	upload.Release()
+	if err != nil || body.Len() == length {
+		return body, err
+	}
+	return r.readMore(body, length-body.Len())
+}
+
+// readPieces reads as much of a request as the upload has memory for.
+func (r *requestReader) readPieces(upload *gateway.Upload) (body mem.BufferSlice, err error) {
+	for n := upload.NextPiece(); n > 0; n = upload.NextPiece() {
+		if body, err = r.readMore(body, n); err != nil {
+			break
+		}
+	}
+	return body, err
+}
+
+// readMore appends the next n bytes of a request to body.
+func (r *requestReader) readMore(body mem.BufferSlice, n int) (mem.BufferSlice, error) {
+	more, err := r.frames.Read(n)
+	switch {
+	case err != nil:
+		return body, r.interrupted(err)
+	case body == nil:
+		return more, nil
+	default:
+		return append(body, more...), nil
+	}
 }
 
 func (r *requestReader) decode(b []byte, request proto.Message) error {

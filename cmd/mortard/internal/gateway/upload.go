@@ -1,0 +1,57 @@
+package gateway
+
+import "github.com/mortarmq/mortarmq/internal/budget"
+
+const (
+	maxUploadBytes = 128 << 20
+	// Requests above maxModerateBytes leave 1/moderateDivisor of the budget for uploads to smaller ones.
+	maxModerateBytes = 2 << 20
+	moderateDivisor  = 4
+	// While memory is scarce, requests that have not arrived may hold 1/reserveAheadDivisor of Memory.Requests.
+	reserveAheadDivisor = 8
+)
+
+// Upload charges a request piece by piece as it arrives, so that a slow client holds nothing of Memory.Requests.
+//
+// When the request is complete, or there is no memory for its next piece, the caller waits for its whole cost in
+// Memory.Requests and then releases the upload. Nothing waits for an upload's memory, so that cannot deadlock.
+type Upload struct {
+	share           *budget.Share
+	length, charged int
+}
+
+// NewUpload begins a request of at most length bytes.
+func (m *Memory) NewUpload(length int) Upload { return Upload{share: m.uploads, length: length} }
+
+// NextPiece charges the next piece and returns its size, which doubles what has arrived. It returns 0 at the end of the
+// request, if there is no memory, and for a request that is small enough for the reserve of Memory.Requests.
+func (u *Upload) NextPiece() int {
+	if u.length <= SmallMessageBytes {
+		return 0
+	}
+	limit := u.share.Limit()
+	if u.length > maxModerateBytes {
+		limit -= limit / moderateDivisor
+	}
+	n := min(max(u.charged, SmallMessageBytes), u.length-u.charged)
+	if !u.share.TryAddWithin(int64(n), limit) {
+		return 0
+	}
+	u.charged += n
+	return n
+}
+
+// Release returns the memory of all pieces.
+func (u *Upload) Release() {
+	if u.charged > 0 {
+		u.share.Add(-int64(u.charged))
+		u.charged = 0
+	}
+}
+
+// MayReserveAhead reports whether memory is so plentiful that a request of n bytes needs no Upload.
+func (m *Memory) MayReserveAhead(n int) bool {
+	requests := m.Requests.share
+	limit := requests.Limit()
+	return limit == requests.Max() || requests.Used()+int64(n) <= limit/reserveAheadDivisor
+}
