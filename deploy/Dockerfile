@@ -2,13 +2,15 @@
 #   docker build -f deploy/Dockerfile -t mortarmq:v0.8.0 --build-arg VERSION=v0.8.0 .
 #   docker run -v mortarmq:/data mortarmq:v0.8.0
 # Without a token the broker listens only on the container's loopback. To publish port 7188, set MORTAR_AUTH_TOKEN_DIGESTS.
-FROM golang:1.26 AS build
+FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS build
 ARG VERSION=
+# Go cross-compiles, so an image for another architecture needs no emulator.
+ARG TARGETARCH
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -tags=uring,grpcnotrace \
+RUN CGO_ENABLED=0 GOARCH=${TARGETARCH} go build -trimpath -tags=uring,grpcnotrace \
     -ldflags="-checklinkname=0 -s -w -X github.com/mortarmq/mortarmq/internal/version.release=${VERSION}" \
     -o /out/ ./cmd/mortard ./cmd/mortarmq ./cmd/mortarctl
 RUN mkdir /out/empty
