@@ -55,8 +55,8 @@ spec:
         runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        # The runtime's default profile mostly forbids io_uring: mortard then works with pread and pwrite, and says so. A profile
-        # that allows io_uring_setup, io_uring_enter and io_uring_register is faster (type: Localhost).
+        # The runtime's default profile usually blocks io_uring, so mortard uses pread and pwrite. The overlay
+        # ../kubernetes-io-uring allows it.
         seccompProfile:
           type: RuntimeDefault
       containers:
