@@ -44,12 +44,28 @@ func (c *Coordinator) SetFence(on bool, done func(error)) {
 				if err == nil {
 					c.applyFence()
 				}
-				done(err)
+				if err == nil && on {
+					c.saveLeasesAtFence(func() { done(nil) })
+				} else {
+					done(err)
+				}
 			})
 		}
 		if err != nil {
 			done(err)
 		}
+	})
+}
+
+// saveLeasesAtFence commits the leases of running jobs, so that the final backup has them, and then calls done. As at a
+// stop, a failure is only logged: a broker whose disk is full must still be able to move.
+func (c *Coordinator) saveLeasesAtFence(done func()) {
+	c.pauser.ensurePaused().SaveLeasesAtFence(func(err error) {
+		if err != nil {
+			c.opts.Logger.Warn("cannot save the leases of running jobs; they may start again on other workers",
+				logevent.LeasesNotSaved.Attr(), "error", err)
+		}
+		done()
 	})
 }
 

@@ -90,7 +90,7 @@ func (c *Coordinator) copyStatusToLoops() {
 	s := c.nodeStatus
 	st := delivery.State{
 		Epoch: s.epoch, IsFollower: s.isFollower, IgnoresRounds: s.deposed || s.followerApplyErr != nil,
-		MetadataQuarantined: s.quarantineReason != "", FrozenReason: s.frozenReason,
+		MetadataQuarantined: s.quarantineReason != "", FrozenReason: s.frozenReason, Fenced: c.Fenced(),
 	}
 	if s.logFailure != "" {
 		st.FailureReason = journalFailedText

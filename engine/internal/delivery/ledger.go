@@ -57,6 +57,8 @@ type ledgerLog struct {
 	refusalLogged   bool   // the refusal of recordToPropose has been logged
 	retryAt         time.Duration
 	lastProposalID  uint64
+	// ignoresInFlightLimit lifts maxLedgerRecordsInFlight during Service.SaveLeasesAtFence.
+	ignoresInFlightLimit bool
 	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
 	postponedUntil time.Duration
 	ackDelay       ackDelay
@@ -174,7 +176,7 @@ func (l *ledgerLog) canWaitForPublishFlush() bool {
 // maxLedgerRecordsInFlight if the previous record was deferrable, because the journal may be holding that record back.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposedRecords.Len()
-	return n < maxLedgerRecordsInFlight ||
+	return n < maxLedgerRecordsInFlight || l.ignoresInFlightLimit ||
 		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable &&
 			l.stateMachine.Pending() && !l.canWaitForPublishFlush())
 }

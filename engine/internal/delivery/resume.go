@@ -109,12 +109,12 @@ func (rd *groupReader) earlierAttemptMayBeRunning(seq ledger.Sequence) bool {
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
 // waitIfHandoverActive reports whether the reader must stop delivering for now. That applies while this node is
-// stopping or transferring its leadership. It also applies while a new leader waits for members to resume their leases.
-// If so, it schedules a wake-up to check again. It is called for groups with order per key or with a limit on the jobs
-// in flight.
+// stopping, is transferring its leadership, or is fenced for a move. It also applies while a new leader waits for
+// members to resume their leases. If so, it schedules a wake-up to check again. It is called for groups with order per
+// key or with a limit on the jobs in flight.
 func (rd *groupReader) waitIfHandoverActive() bool {
 	d, a := rd.loop, &rd.group.disconnectedMembers
-	if !a.awaitsResumes(d.monotonicNow) && !d.service.isStoppingOrHandingOver() {
+	if !a.awaitsResumes(d.monotonicNow) && !d.service.isStoppingOrHandingOver() && !d.service.state.Fenced {
 		return false
 	}
 	d.delayScheduler.wakeAfter(rd, resumePollInterval)

@@ -5,13 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaseSaver preserves leases across a planned stop or change of leader, by saving them in the ledger. It does so for
-// the groups whose promises depend on which jobs are running; see groupDelivery.savesLeases. Each loop has one.
+// leaseSaver preserves leases across a planned stop, move or change of leader, by saving them in the ledger. It does so
+// for the groups whose promises depend on which jobs are running; see groupDelivery.savesLeases. Each loop has one.
 type leaseSaver struct{ loop *Loop }
 
 // savesLeases reports whether the group has order per key or a limit on its jobs in flight.
@@ -30,6 +31,19 @@ func (s *Service) SaveLeases(done func(error)) {
 		if !d.Do(func() { d.leaseSaver.saveAll(finish) }) {
 			finish(nil) // the loop has stopped, so it has no leases
 		}
+	}
+}
+
+// SaveLeasesAtFence is SaveLeases for a final backup. Call it in the pause that sets State.Fenced, because workers
+// leave a fenced broker, which ends their leases.
+func (s *Service) SaveLeasesAtFence(done func(error)) {
+	finish := doneAfterNCalls(len(s.loops), done)
+	for _, d := range s.loops {
+		d.leaseSaver.saveAll(finish)
+		// A lease that ends before its row is in a record is not saved, so do not wait for the records in flight.
+		d.ledger.ignoresInFlightLimit = true
+		d.proposeLedgerRecords(d.ledger)
+		d.ledger.ignoresInFlightLimit = false
 	}
 }
 
@@ -73,7 +87,11 @@ func (k leaseSaver) saveAll(done func(error)) {
 			})
 		}
 	}
-	switch refusal := d.tableWriter.Unwritable(); {
+	refusal := d.tableWriter.Unwritable()
+	if refusal != nil && refusal.Text == port.FencedText && d.ledger.fatalErr == nil {
+		refusal = nil // the fence refuses clients, but the journal still commits
+	}
+	switch {
 	case saved == 0:
 		done(nil)
 	case refusal != nil:

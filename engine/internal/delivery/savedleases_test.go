@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -294,4 +295,46 @@ func TestSavedLeases_MayNeedSeveralRecords(t *testing.T) {
 	}
 	r.stop()
 	r.wantRows(1 + keys)
+}
+
+func (r *busyRig) setFenced(on bool) {
+	st := r.s.state
+	st.Fenced, st.FrozenReason = on, ""
+	if on {
+		st.FrozenReason = port.FencedText
+	}
+	r.s.SetState(st)
+}
+
+func TestSavedLease_OutlastsAWorkerThatLeavesTheFencedBroker(t *testing.T) {
+	r := newBusyRig(t, feature.Newest)
+	r.setFenced(true)
+	saved := false
+	r.s.SaveLeasesAtFence(func(err error) { saved = err == nil })
+	r.s.CloseSub(r.busy.sub, false) // in the same pause
+	rival := r.workers(1, 16)[0]
+	r.settle(0)
+	rival.want(0)
+	if !saved {
+		t.Fatal("the leases were not saved")
+	}
+	r.wantRows(1)
+	r.setFenced(false)
+	r.restart()
+	r.wantNext(jobLease, 1, 1)
+}
+
+func TestSavedLease_DeliveryContinuesWhenTheFenceIsLifted(t *testing.T) {
+	r := newBusyRig(t, feature.Newest)
+	r.setFenced(true)
+	r.s.SaveLeasesAtFence(func(error) {})
+	r.publishKey("b")
+	rival := r.workers(1, 16)[0]
+	r.settle(leaseSlack)
+	rival.want(0)
+	r.setFenced(false)
+	r.settle(leaseSlack)
+	if m := rival.wantAttempt(1); m.Sequence != 3 {
+		t.Errorf("got sequence %d, want 3, whose key is not running", m.Sequence)
+	}
 }

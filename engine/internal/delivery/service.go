@@ -83,6 +83,8 @@ type State struct {
 	// FrozenReason says why nothing can be committed for the moment, for example because there is no quorum.
 	// FailureReason says why nothing can ever be committed again. Each is empty if it does not apply.
 	FrozenReason, FailureReason string
+	// Fenced is set while a final backup has fenced the writes. FrozenReason is then set too.
+	Fenced bool
 }
 
 func (st *State) servesConsumers() bool { return !st.IsFollower && !st.IgnoresRounds }
