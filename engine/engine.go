@@ -302,11 +302,7 @@ func (e *Engine) wallMs() uint64 { return e.clock.Ms() }
 
 // shardIndex returns the shard that stores a partition. The result never changes for a data directory.
 func (e *Engine) shardIndex(topic, partition uint16) int {
-	return shardOfPartition(topic, partition, len(e.shards))
-}
-
-func shardOfPartition(topic, partition uint16, journals int) int {
-	return (int(topic) + int(partition)) % journals
+	return ShardCount(len(e.shards)).ShardOf(topic, partition)
 }
 
 func (e *Engine) shardOf(topic, partition uint16) *shard.Shard {

@@ -15,7 +15,7 @@ import (
 )
 
 // dataDirLayout holds the settings that a standalone broker's data directory was created with. The number of journals
-// can never change, because it decides which shard stores a partition. Cluster nodes have replica.mmrs instead.
+// decides which shard stores a partition, so only a restore can change it. Cluster nodes have replica.mmrs instead.
 //
 // A data directory never switches between standalone and cluster use. If a standalone directory joined a cluster, the
 // nodes would start with different data. If a node's directory ran standalone, it would return to the cluster with
@@ -104,7 +104,8 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 	}
 	if want != 0 && want != l.Journals {
 		return dataDirLayout{}, fmt.Errorf(
-			"shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d",
+			"shards is %d but %s was created with %d journals: the number cannot change in place; "+
+				"omit shards or set it to %d; for more shards, see docs/operating/add-shards.md",
 			want, dir, l.Journals, l.Journals)
 	}
 	return l, nil

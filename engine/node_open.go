@@ -186,9 +186,9 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 // fewer.
 func (n *Node) logShardCountMismatch(logs int) {
 	if want := n.opts.Engine.Shards; want != 0 && want != logs {
-		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change; "+
-			"remove the setting or set it to the cluster's count", logevent.ShardsDiffer.Attr(),
-			"shards", want, "cluster_shards", logs)
+		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change in place; "+
+			"remove the setting or set it to the cluster's count; for more shards, see docs/operating/add-shards.md",
+			logevent.ShardsDiffer.Attr(), "shards", want, "cluster_shards", logs)
 	}
 }
 

@@ -63,7 +63,8 @@ func (v shardDirChecker) checkRecoverAndStamp(shards int, recovery func() error)
 		return err
 	}
 	for _, dir := range set.Unused() {
-		v.log.Warn("a shard directory is not used, because the number of shards cannot change",
+		v.log.Warn("a shard directory is not used, because the number of shards cannot change in place; "+
+			"see docs/operating/add-shards.md",
 			logevent.ShardDirectoryUnused.Attr(), "dir", dir, "shards", shards)
 	}
 	adopted, err := set.Adopt()

@@ -17,6 +17,8 @@ type restoreOptions struct {
 	clustered        bool // --node-id was given
 	clusterName      string
 	journalFileBytes int64
+	shards           int
+	dryRun           bool
 }
 
 func restoreCommand(inv *invocation.Invocation) *cobra.Command {
@@ -35,9 +37,14 @@ restore never overwrites data. The directory must be missing or empty, or hold a
 no broker has started on. In that case only what is new in the backup is copied. Brokers refuse the
 directory of an interrupted restore; run the command again to finish it.
 
-Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes.`,
+--shards divides the data among more shards. Use the same count in every run and on every node. It can
+never be lowered. See docs/operating/add-shards.md.
+
+Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes. With --dry-run: shard, directory,
+partitions, bytes, free_bytes.`,
 		Example: `  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq
-  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq --node-id 0`,
+  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq --node-id 0
+  mortarmq restore /backup/mortarmq --data-dir /srv/mortarmq --shards 4 --dry-run`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
 	}
@@ -48,6 +55,8 @@ Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes.`,
 		"a `name` that goes into the cluster id, to tell apart several restores of one backup")
 	f.Int64Var(&o.journalFileBytes, "journal-file-bytes", 0,
 		"the broker's journal_file_bytes, if it is not the default")
+	f.IntVar(&o.shards, "shards", 0, "the `number` of shards, a multiple of the backup's (default: the backup's)")
+	f.BoolVar(&o.dryRun, "dry-run", false, "print the space and memory that the result needs, and write nothing")
 	cli.AcceptSize(f, "journal-file-bytes")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		o.clustered = f.Changed("node-id")
@@ -67,6 +76,8 @@ func (o *restoreOptions) validate() error {
 		return exit.Usagef("--data-dir is required: name the directory to restore into")
 	case o.nodeID < 0 || o.nodeID > maxNodeID:
 		return exit.Usagef("--node-id is %d: use the node's node_id, 0 to %d", o.nodeID, maxNodeID)
+	case o.shards < 0:
+		return exit.Usagef("--shards is %d: use a multiple of the backup's count", o.shards)
 	case size != 0 && (size < 2<<20 || size > 1<<30 || size%4096 != 0):
 		return exit.Usagef("--journal-file-bytes is %d: use 2MiB to 1GiB, in multiples of 4KiB", size)
 	}

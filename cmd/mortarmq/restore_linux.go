@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -11,10 +12,12 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/restore"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
 // restoreRow is the result of restore.
@@ -24,6 +27,15 @@ type restoreRow struct {
 	Final       bool   `json:"final"`
 	CopiedBytes int64  `json:"copied_bytes"`
 	KeptBytes   int64  `json:"kept_bytes"`
+}
+
+// shardPlanRow is a line of restore --dry-run.
+type shardPlanRow struct {
+	Shard      int    `json:"shard"`
+	Directory  string `json:"directory"`
+	Partitions int    `json:"partitions"`
+	Bytes      int64  `json:"bytes"`
+	FreeBytes  int64  `json:"free_bytes"`
 }
 
 func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o *restoreOptions) error {
@@ -36,7 +48,7 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 	defer b.Close()
 	var done, total atomic.Int64
 	options := restore.Options{
-		DataDir: o.dataDir, ClusterName: o.clusterName, JournalFileBytes: o.journalFileBytes,
+		DataDir: o.dataDir, ClusterName: o.clusterName, JournalFileBytes: o.journalFileBytes, Shards: o.shards,
 		Progress: func(d, t int64) {
 			total.Store(t)
 			done.Store(d)
@@ -47,6 +59,10 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 	}
 	if o.clustered {
 		options.Node = replica.NodeID(o.nodeID + 1)
+	}
+	warnOfUnusedShardDirectory(inv, o.dataDir, cmp.Or(o.shards, len(b.Shards)), len(b.Shards))
+	if o.dryRun {
+		return printRestorePlan(inv, b, options)
 	}
 	stop := inv.Progress(func() string {
 		return "restoring " + cli.ProgressBar(uint64(done.Load()), uint64(total.Load()))
@@ -65,4 +81,31 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 		ClusterID: hex.EncodeToString(result.ClusterID[:]), BackupTime: b.Created.UTC().Format(time.RFC3339),
 		Final: b.Final, CopiedBytes: result.Copied, KeptBytes: result.Kept,
 	})
+}
+
+// warnOfUnusedShardDirectory warns if dir has a shard-N directory, probably a mount point, that no shard will use.
+func warnOfUnusedShardDirectory(inv *invocation.Invocation, dir string, shards, backupShards int) {
+	if prepared := volume.Prepared(dir); prepared > shards {
+		nextMultiple := (prepared + backupShards - 1) / backupShards * backupShards
+		inv.Note("warning: %s stays unused, because the shard count is %d; --shards %d would use it",
+			volume.Dir(dir, prepared-1), shards, nextMultiple)
+	}
+}
+
+// printRestorePlan prints what a restore would write. It then returns the reason why that is not possible, if any.
+func printRestorePlan(inv *invocation.Invocation, b *backup.Backup, options restore.Options) error {
+	shards, refusal := restore.Plan(b, options)
+	if shards == nil {
+		return refusal
+	}
+	rows := make([]shardPlanRow, len(shards))
+	for i, s := range shards {
+		rows[i] = shardPlanRow{i, s.Dir, s.Partitions, s.Bytes, s.FreeBytes}
+	}
+	if err := invocation.PrintRows(inv, rows); err != nil {
+		return err
+	}
+	inv.Note("the broker needs %s of memory for a heavy load; this host or container has %s",
+		cli.Bytes(uint64(memlimit.Needed(len(shards)))), cli.Bytes(uint64(memlimit.ReadHost().Available())))
+	return refusal
 }

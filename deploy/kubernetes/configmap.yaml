@@ -1,6 +1,6 @@
 # One configuration per pod, selected by pod name. They differ only in node_id. In another namespace, replace ".mortarmq.svc".
 # Clients outside Kubernetes need a client_addr for each pod that they can reach.
-# The memory limit in statefulset.yaml is for one shard. The number cannot change after the first start.
+# The memory limit in statefulset.yaml is for one shard. To add shards later, see docs/operating/add-shards.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -18,6 +18,15 @@ const (
 	kafkaGroupsTable  ledger.TableID = 9
 )
 
+// SplitRules returns where the rows of Kafka groups go when a restore divides a shard.
+func SplitRules() []ledger.SplitRule {
+	return []ledger.SplitRule{
+		{Table: kafkaOffsetsTable, Kind: ledger.StaysOnShardZero},
+		{Table: kafkaMembersTable, Kind: ledger.StaysOnShardZero},
+		{Table: kafkaGroupsTable, Kind: ledger.StaysOnShardZero},
+	}
+}
+
 // maxFullDiskWriteBytes is the size of the largest write that is still accepted on a nearly full disk.
 const maxFullDiskWriteBytes = 256 << 10
 

@@ -49,10 +49,10 @@ func checksums(t *testing.T, dir string) map[string][sha256.Size]byte {
 	return sums
 }
 
-func wantUntouched(t *testing.T, backup, dataDir, message string) {
+func wantUntouched(t *testing.T, backup, dataDir, message string, flags ...string) {
 	t.Helper()
 	before := checksums(t, dataDir)
-	wantText(t, refused(t, backup, dataDir), dataDir, message)
+	wantText(t, refused(t, backup, dataDir, flags...), dataDir, message)
 	if !maps.Equal(before, checksums(t, dataDir)) {
 		t.Errorf("a refused restore (%s) changed the directory", message)
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -89,4 +91,39 @@ func TestRestoredGroup_EndsReaders(t *testing.T) {
 		share.Group != "g1" {
 		t.Errorf("got %q and %v, want ErrRestored from g1", m.Value, err)
 	}
+}
+
+func TestSplit_OfAReplicaGroupKeepsItsShareAndItsGroups(t *testing.T) {
+	t.Parallel()
+	first := &deployment{site.Start(t, site.Options{Groups: 2, Config: config()}), t}
+	groups := first.Routes()
+	route, err := groups.Spread(site.Context(t), "spread", 1, 4)
+	check(t, err)
+	g, backup, target := groups[1], t.TempDir(), newStandalone(t).withShards(4)
+	publish := func(value string) {
+		for partition := range 5 {
+			first.cli("pub spread %s --partition %d", value, partition)
+		}
+	}
+	wantConsumed := func(group string, values ...string) {
+		out := first.cli("sub spread --group %s --count %d", group, 5*len(values))
+		got, want := strings.Fields(out), slices.Repeat(values, 5)
+		if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+			t.Errorf("group %s got %q, want %q from each partition", group, got, values)
+		}
+	}
+	publish("read")
+	wantConsumed("old", "read")
+	publish("unread")
+
+	run(t, 0, "backup", backup, "--final", "--server", g.Addr())
+	g.Kill()
+	_, err = hex.Decode(g.ClusterID[:], []byte(restore(t, backup, target.Nodes[0].DataDir, fourShards).ClusterID))
+	check(t, err)
+	g.Addrs = []string{target.start().Addrs()}
+	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(4)
+	check(t, groups.SetRoute(site.Context(t), route, nil))
+	publish("later")
+	wantConsumed("old", "unread", "later")
+	wantConsumed("new", "read", "unread", "later")
 }

@@ -96,10 +96,13 @@ var allowed = map[string]string{
 		"engine/internal/fairqueue",
 	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
 		"engine/internal/trim engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
+	"engine/internal/split": "wal engine/coord engine/dedupsnap engine/ledger engine/metadata engine/internal/port " +
+		"engine/internal/compact engine/internal/delivery engine/internal/timerstore engine/internal/trim " +
+		"engine/internal/txn engine/internal/txnrange",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
 		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange " +
-		"engine/internal/jobs",
+		"engine/internal/jobs engine/internal/split",
 
 	"net/peer":                      "engine/peerwire engine/replica",
 	"net/client":                    "engine/coord net/client/internal/sendring",

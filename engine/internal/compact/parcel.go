@@ -35,6 +35,13 @@ const (
 	rowValueLenWithTimeBound                = rowValueLen + wal.TimeBoundLen
 )
 
+// SplitRules returns where the rows of parcelTable go when a restore divides a shard.
+func SplitRules() []ledger.SplitRule {
+	return []ledger.SplitRule{
+		{Table: parcelTable, Kind: ledger.FollowsPartition, TopicAt: 0, PartitionAt: 2},
+	}
+}
+
 var bigEndian = binary.BigEndian
 
 // partitionKey identifies a partition. The incarnation distinguishes topics that have had the same id.

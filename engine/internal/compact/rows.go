@@ -3,6 +3,7 @@ package compact
 import (
 	"iter"
 
+	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -18,16 +19,21 @@ type ParcelRow struct {
 	RecordSeq wal.Sequence
 }
 
+// Tables reads the keyed tables of a journal's ledger.
+type Tables interface {
+	Table(id ledger.TableID) *ledger.Table
+}
+
 // ParcelRowCount returns the number of parcels in a journal.
-func ParcelRowCount(l Ledger) int { return l.Table(parcelTable).Len() }
+func ParcelRowCount(l Tables) int { return l.Table(parcelTable).Len() }
 
 // ParcelRows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
-func ParcelRows(l Ledger) iter.Seq[ParcelRow] { return rowsByLostFlag(l, false) }
+func ParcelRows(l Tables) iter.Seq[ParcelRow] { return rowsByLostFlag(l, false) }
 
 // LostParcelRows yields the parcels whose rows record that they are lost.
-func LostParcelRows(l Ledger) iter.Seq[ParcelRow] { return rowsByLostFlag(l, true) }
+func LostParcelRows(l Tables) iter.Seq[ParcelRow] { return rowsByLostFlag(l, true) }
 
-func rowsByLostFlag(l Ledger, lost bool) iter.Seq[ParcelRow] {
+func rowsByLostFlag(l Tables, lost bool) iter.Seq[ParcelRow] {
 	return func(yield func(ParcelRow) bool) {
 		for key, value := range l.Table(parcelTable).All() {
 			pc, ok := decodeParcel([]byte(key), value)

@@ -9,6 +9,9 @@ import (
 // Placement returns the journal that holds a partition.
 type Placement func(topic, partition uint16) int
 
+// ShardOf returns which of count shards, and so which journal, holds a partition. Stored data depends on the formula.
+func ShardOf(topic, partition uint16, count int) int { return (int(topic) + int(partition)) % count }
+
 // Log accepts the records that the coordinator and the delivery loops propose for the journals. The shards implement
 // it.
 //

@@ -17,6 +17,13 @@ const (
 	parcelValueLen                = ledger.SpanBytes + 8 + 1 + 8
 )
 
+// SplitRules returns where the rows of ParcelTable go when a restore divides a shard.
+func SplitRules() []ledger.SplitRule {
+	return []ledger.SplitRule{
+		{Table: ParcelTable, Kind: ledger.FollowsPartition, TopicAt: 0, PartitionAt: 2},
+	}
+}
+
 // Parcel describes the delayed records of a range of a partition that were copied to port.TimerTopic.
 type Parcel struct {
 	topic, partition uint16

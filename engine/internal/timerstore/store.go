@@ -218,10 +218,15 @@ func (ts *Store) CommitDrops(done func(error)) {
 // RowCount returns the number of parcels that the ledger lists. It also works on a follower.
 func (ts *Store) RowCount() int { return ts.cfg.Ledger.Table(ParcelTable).Len() }
 
-// Rows yields the parcels that the ledger lists. Their rows do not record a size, so each gets the same weight.
+// Rows yields the parcels that the ledger lists.
 func (ts *Store) Rows() iter.Seq[compact.ParcelRow] {
+	return ParcelRows(ts.cfg.Ledger.Table(ParcelTable))
+}
+
+// ParcelRows yields the parcels in a ParcelTable. Their rows do not record a size, so each gets the same weight.
+func ParcelRows(table *ledger.Table) iter.Seq[compact.ParcelRow] {
 	return func(yield func(compact.ParcelRow) bool) {
-		for key, value := range ts.cfg.Ledger.Table(ParcelTable).All() {
+		for key, value := range table.All() {
 			pc, ok := decodeParcel(key, value)
 			row := compact.ParcelRow{
 				Topic: pc.topic, Partition: pc.partition, Incarnation: pc.incarnation,

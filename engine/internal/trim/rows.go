@@ -19,6 +19,14 @@ const (
 	keyLen = 2 + 2 + 8
 )
 
+// SplitRules returns where the rows of plans and receipts go when a restore divides a shard.
+func SplitRules() []ledger.SplitRule {
+	return []ledger.SplitRule{
+		{Table: PlanTable, Kind: ledger.StaysOnShardZero},
+		{Table: ReceiptTable, Kind: ledger.FollowsPartition, TopicAt: 0, PartitionAt: 2},
+	}
+}
+
 var bigEndian = binary.BigEndian
 
 // Key identifies a partition. The incarnation distinguishes topics that have had the same id.

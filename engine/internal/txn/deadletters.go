@@ -40,7 +40,22 @@ const (
 	topicRetryDelay = 30 * time.Second
 )
 
+// manifestHeaderLen is the size of a manifest's ended_ms.
+const manifestHeaderLen = 8
+
 var manifestKey = []byte("m")
+
+func receiptKey(sourceJournal int) []byte { return []byte{'r', byte(sourceJournal)} }
+
+// nextManifestEntry returns the key of the first transaction in entries, and the size of its entry. If the entry is
+// truncated, the key is empty.
+func nextManifestEntry(entries []byte) (key string, size int) {
+	if len(entries) < 4 || len(entries) < 4+int(be.Uint16(entries[2:])) {
+		return "", 0
+	}
+	size = 4 + int(be.Uint16(entries[2:]))
+	return string(entries[4:size]), size
+}
 
 type deadLetterStep uint8
 
@@ -185,12 +200,9 @@ func (t *Manager) resumeDeadLetterBatch() error {
 	if !ok {
 		return nil
 	}
-	for b := manifest[min(8, len(manifest)):]; len(b) > 0 || len(l.transactions) == 0; {
-		if len(b) < 4 || len(b) < 4+int(be.Uint16(b[2:])) {
-			return errMalformedRow
-		}
-		end := 4 + int(be.Uint16(b[2:]))
-		tx := t.openByKey[string(b[4:end])]
+	for b := manifest[min(manifestHeaderLen, len(manifest)):]; len(b) > 0 || len(l.transactions) == 0; {
+		key, end := nextManifestEntry(b)
+		tx := t.openByKey[key]
 		if tx == nil {
 			return errMalformedRow
 		}
@@ -207,7 +219,7 @@ func (t *Manager) resumeDeadLetterBatch() error {
 // skips the write if its ledger already has a copy of the batch's manifest.
 func (t *Manager) storeDeadLetters(letters port.Topic) {
 	l, target := &t.deadLetterProgress, t.allManagers[t.JournalOf(letters.ID, 0)].Ledger
-	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
+	key, manifest := receiptKey(t.journalIndex), l.manifest
 	w := new(port.Write)
 	w.Changes.Put(deadLetterTable, key, manifest)
 	for _, tx := range l.transactions {

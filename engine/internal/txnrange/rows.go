@@ -33,6 +33,14 @@ const (
 	rangeTable ledger.TableID = 5
 )
 
+// SplitRules returns where the rows of transactional ids and ranges go when a restore divides a shard.
+func SplitRules() []ledger.SplitRule {
+	return []ledger.SplitRule{
+		{Table: transactionalIDTable, Kind: ledger.StaysOnShardZero},
+		{Table: rangeTable, Kind: ledger.FollowsPartition, TopicAt: 0, PartitionAt: 2},
+	}
+}
+
 const (
 	partitionKeyLen        = 2 + 2 + 8
 	lowestReadableValueLen = 8

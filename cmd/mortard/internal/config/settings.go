@@ -137,7 +137,7 @@ var settings = []setting{
 	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
-		"number of journals, fixed when the data directory is created; 0 keeps the existing number, " +
+		"number of journals, which only mortarmq restore --shards can raise later; 0 keeps the existing number, " +
 			"and gives a new standalone broker one for the data directory and one for each shard-N directory in it. " +
 			"Without those it gets one for every eight cores, at most four, as far as memory, " +
 			"disk and descriptors allow. A new cluster takes that default from its lowest node id, " +

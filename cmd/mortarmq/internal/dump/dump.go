@@ -41,6 +41,8 @@ func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []st
 		err = fmt.Errorf("%d of %d files are damaged", d.damaged, d.files)
 	case d.incomplete:
 		err = errors.New("the directory is damaged: files are missing; see docs/operating/repair.md")
+	case d.misplaced:
+		err = errors.New("the directory is damaged: its data is on the wrong shards; restore it from a backup")
 	}
 	return err
 }
@@ -57,6 +59,7 @@ type dumper struct {
 	files, damaged int
 	incomplete     bool // something is missing
 	mismatched     bool // shard directories do not belong together
+	misplaced      bool // a shard has another one's state
 	// brokerFiles counts the files that a broker wrote. unrelated means that the current file is not one of them.
 	brokerFiles int
 	unrelated   bool
@@ -122,6 +125,9 @@ func (d *dumper) tree(ctx context.Context, dir string) error {
 	}
 	if err == nil {
 		err = d.checkShardDirectories(dir)
+	}
+	if err == nil {
+		err = d.checkPlacement(dir)
 	}
 	if err == nil && d.brokerFiles == brokerFiles {
 		err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", dir)

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// update appends a value for each letter of keys to both partitions, and waits until so many messages survive in each.
+// update appends a value for each letter of keys to all partitions, and waits until so many messages survive in each.
 func (b *broker) update(keys, value string, survivors uint64) {
 	topic, _ := b.e.View().Registry.ByName("t")
 	for partition := range topic.Partitions {
@@ -28,7 +28,7 @@ func (b *broker) update(keys, value string, survivors uint64) {
 	await.Until(b.t, "the topic is compacted", func() error {
 		s, err := b.e.Stats(b.t.Context(), coord.Query{Topics: true})
 		check(b.t, err)
-		if c := s.Coord.Topics[0].Compaction; c.Survivors != 2*survivors || c.UncompactedBytes != 0 {
+		if c := s.Coord.Topics[0].Compaction; c.Survivors != uint64(topic.Partitions)*survivors || c.UncompactedBytes != 0 {
 			return fmt.Errorf("%+v", c)
 		}
 		return nil

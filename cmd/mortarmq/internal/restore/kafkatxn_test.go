@@ -145,16 +145,18 @@ func (b *broker) wantVisible(want string) {
 }
 
 // restored backs the broker up and returns the one that is restored from that.
-func (b *broker) restored(final bool) *broker {
+func (b *broker) restored(final bool) *broker { return b.restoredWithShards(final, 0) }
+
+func (b *broker) restoredWithShards(final bool, shards int) *broker {
 	dir, target := b.t.TempDir(), filepath.Join(b.t.TempDir(), "data")
 	_, err := backup.Take(b.t.Context(), dir, b, backup.Options{Final: final})
 	check(b.t, err)
 	taken, err := backup.Open(dir)
 	check(b.t, err)
 	defer taken.Close()
-	_, err = Run(b.t.Context(), taken, Options{DataDir: target, JournalFileBytes: 4 << 20})
+	_, err = Run(b.t.Context(), taken, Options{DataDir: target, JournalFileBytes: 4 << 20, Shards: shards})
 	check(b.t, err)
-	return openBroker(b.t, target)
+	return openBroker(b.t, target, func(o *engine.Options) { o.Shards = shards })
 }
 
 func TestRestore_KafkaTransactionsContinueOnlyAfterAFinalBackup(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 // receipt records what a restore has written, so that a later one can recognize the directory and keep its segments.
 type receipt struct {
-	// Source, Shards and Created are those of the backup.
+	// Source and Created are those of the backup. Shards is the directory's count.
 	Source  string    `json:"source_cluster_id"`
 	Shards  int       `json:"shards"`
 	Created time.Time `json:"backup_created"`
@@ -38,9 +38,9 @@ type segment struct {
 	IndexTimes bool `json:"index_times,omitempty"`
 }
 
-func newReceipt(b *backup.Backup) receipt {
+func newReceipt(b *backup.Backup, shards engine.ShardCount) receipt {
 	return receipt{
-		Source: b.ClusterID, Shards: len(b.Shards), Created: b.Created, ClockSteps: b.ClockSteps,
+		Source: b.ClusterID, Shards: int(shards), Created: b.Created, ClockSteps: b.ClockSteps,
 		Segments: map[string]segment{},
 	}
 }
@@ -57,7 +57,10 @@ func (r *receipt) save(dir engine.RestoreDir) error {
 }
 
 // inspect decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.
-func inspect(dir engine.RestoreDir, b *backup.Backup) (map[string]segment, error) {
+func inspect(dir engine.RestoreDir, b *backup.Backup, shards engine.ShardCount) (map[string]segment, error) {
+	if _, err := os.Stat(string(dir)); errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
 	const advice = "restore never overwrites data, so use an empty directory"
 	text, err := os.ReadFile(receiptPath(dir))
 	switch {
@@ -73,8 +76,12 @@ func inspect(dir engine.RestoreDir, b *backup.Backup) (map[string]segment, error
 	if err := json.Unmarshal(text, &earlier); err != nil {
 		return nil, fmt.Errorf("%q is damaged (%w): %s", receiptPath(dir), err, advice)
 	}
-	if earlier.Source != b.ClusterID || earlier.Shards != len(b.Shards) {
+	if earlier.Source != b.ClusterID || earlier.Shards%len(b.Shards) != 0 {
 		return nil, fmt.Errorf("%q holds a restore of another broker or cluster: %s", dir, advice)
+	}
+	if earlier.Shards != int(shards) {
+		return nil, fmt.Errorf("%q holds a restore with a shard count of %d, not %d: "+
+			"use --shards %d to continue it, or use an empty directory", dir, earlier.Shards, shards, earlier.Shards)
 	}
 	if dir.Incomplete() {
 		return earlier.Segments, nil

@@ -30,6 +30,9 @@ import (
 // parallelFiles is how many segments are written at once, so that one's flush overlaps the next one's checksums.
 const parallelFiles = 8
 
+// parallelShards is how many shards are committed at once.
+const parallelShards = 4
+
 // receiptInterval is how many bytes are copied between two saves of the receipt, per segment that it lists. A killed restore thus keeps most
 // of its work, while rewriting the receipt adds less than a thousandth to the writes.
 const receiptInterval = 256 << 10
@@ -41,6 +44,9 @@ type Options struct {
 	Node replica.NodeID
 	// ClusterName goes into the cluster id. It tells apart several restores of one backup.
 	ClusterName string
+	// Shards, unless 0, is the number of shards to create: a multiple of the backup's. The free space is then checked
+	// before anything is written.
+	Shards int
 	// JournalFileBytes is the size of the journal's first files; 0 means the default.
 	JournalFileBytes int64
 	// Progress, if set, is called with the bytes of messages copied so far and in total, from one goroutine at a time.
@@ -60,15 +66,18 @@ type Result struct {
 // Run restores b into a directory that is missing, empty, or the work of an earlier Run that no broker has opened. If it fails after it has
 // changed anything, brokers refuse the directory until another Run succeeds.
 func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
-	if b.FeatureLevel > uint16(feature.Newest) {
-		return Result{}, fmt.Errorf("the backup is at feature level %d, but this program supports levels up to %d: upgrade mortarmq", b.FeatureLevel, feature.Newest)
+	r, err := newRestorer(b, o)
+	if err != nil {
+		return Result{}, err
 	}
-	// Files are addressed with filepath.Join, which resolves ".." without following links. The checks must see the same directory.
-	o.DataDir = filepath.Clean(o.DataDir)
-	r := &restorer{backup: b, opts: o, dir: engine.RestoreDir(o.DataDir)}
+	o = r.opts
+	states, err := r.readStates()
+	if err != nil {
+		return Result{}, err
+	}
 	if _, err := os.Stat(filepath.Join(o.DataDir, lockName)); err != nil {
 		// Refuse a mistyped directory without leaving a lock file in it.
-		if _, err := inspect(r.dir, b); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if _, err := r.checkTarget(states); err != nil {
 			return Result{}, err
 		}
 	}
@@ -81,11 +90,7 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	if err := latewrite.Wait(latewrite.OS{Slow: o.Waiting}, o.DataDir); err != nil {
 		return Result{}, err
 	}
-	earlier, err := inspect(r.dir, b)
-	if err != nil {
-		return Result{}, err
-	}
-	states, err := r.readStates()
+	earlier, err := r.checkTarget(states)
 	if err != nil {
 		return Result{}, err
 	}
@@ -101,11 +106,32 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	return r.result, nil
 }
 
+// Plan returns what Run would put on each shard, and changes nothing. If the directory cannot take the restore, it
+// returns the plan together with the reason.
+func Plan(b *backup.Backup, o Options) ([]ShardPlan, error) {
+	r, err := newRestorer(b, o)
+	if err != nil {
+		return nil, err
+	}
+	states, err := r.readStates()
+	if err != nil {
+		return nil, err
+	}
+	plan, err := r.planSpace(states)
+	if err != nil {
+		return nil, err
+	}
+	_, err = inspect(r.dir, b, r.shards)
+	return plan.shards, cmp.Or(err, plan.check())
+}
+
 // restorer is one run.
 type restorer struct {
-	backup *backup.Backup
-	opts   Options
-	dir    engine.RestoreDir
+	backup     *backup.Backup
+	opts       Options
+	dir        engine.RestoreDir
+	shards     engine.ShardCount
+	partitions []partition
 
 	mu      sync.Mutex // guards the following while segments are written
 	receipt receipt
@@ -113,13 +139,53 @@ type restorer struct {
 	result  Result
 }
 
+func newRestorer(b *backup.Backup, o Options) (*restorer, error) {
+	if b.FeatureLevel > uint16(feature.Newest) {
+		return nil, fmt.Errorf(
+			"the backup is at feature level %d, but this program supports levels up to %d: upgrade mortarmq",
+			b.FeatureLevel, feature.Newest)
+	}
+	shards, err := shardCount(b, o.Shards)
+	if err != nil {
+		return nil, err
+	}
+	// Files are addressed with filepath.Join, which resolves ".." without following links. The checks must see the same
+	// directory.
+	o.DataDir = filepath.Clean(o.DataDir)
+	return &restorer{
+		backup: b, opts: o, dir: engine.RestoreDir(o.DataDir), shards: shards, partitions: placePartitions(b, shards),
+	}, nil
+}
+
+// splits reports whether the directory gets more shards than the backup has.
+func (r *restorer) splits() bool { return int(r.shards) != len(r.backup.Shards) }
+
+// checkTarget refuses a directory that cannot take the restore, and returns the segments of an earlier one.
+func (r *restorer) checkTarget(states []wal.ImageState) (map[string]segment, error) {
+	earlier, err := inspect(r.dir, r.backup, r.shards)
+	// The estimate is too high for a file system that compresses. It must not keep a plain restore from trying.
+	if err != nil || r.opts.Shards == 0 {
+		return earlier, err
+	}
+	plan, err := r.planSpace(states)
+	if err != nil {
+		return nil, err
+	}
+	return earlier, plan.check()
+}
+
 // identity derives the cluster id from the backup's digest. Nodes of one restore thus agree on it without talking to each other, and it differs
 // from the source's and from that of any other increment.
 func (r *restorer) identity() engine.RestoredIdentity {
 	b := r.backup
-	id := engine.RestoredIdentity{Node: r.opts.Node, Shards: len(b.Shards), Level: b.FeatureLevel, Epoch: wal.Epoch(max(b.Epoch, 1))}
+	id := engine.RestoredIdentity{
+		Node: r.opts.Node, Shards: int(r.shards), Level: b.FeatureLevel, Epoch: wal.Epoch(max(b.Epoch, 1)),
+	}
 	if standalone := id.Node == 0; !standalone || b.FeatureLevel > uint16(feature.Base) {
 		sum := sha256.Sum256(fmt.Appendf(nil, "mortarmq restore %x %t %s", b.Digest, standalone, r.opts.ClusterName))
+		if r.splits() { // nodes that were split differently must refuse each other
+			sum = sha256.Sum256(fmt.Appendf(nil, "mortarmq split %x %d", sum, r.shards))
+		}
 		copy(id.Cluster[:], sum[:])
 	}
 	return id
@@ -135,7 +201,7 @@ func originAfter(b *backup.Backup, was [16]byte) (origin [16]byte) {
 	return cmp.Or(was, origin)
 }
 
-// readStates reads and verifies every shard's snapshots.
+// readStates reads and verifies the backup's snapshots, and returns those of every restored shard.
 func (r *restorer) readStates() ([]wal.ImageState, error) {
 	b, id := r.backup, r.identity()
 	meta, err := b.ReadBlob(b.Metadata)
@@ -179,13 +245,20 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 		}
 	}
 	states[0].Metadata = wal.ImageSnapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
+	if !r.splits() {
+		return states, nil
+	}
+	states, err = r.shards.Split(states)
+	if err != nil {
+		return nil, fmt.Errorf("cannot split the backup: %w; restore it without --shards", err)
+	}
 	return states, nil
 }
 
 // write brings the directory from whatever an earlier run left to the backup's state. The receipt on disk never lists a segment that is
 // incomplete or about to be replaced.
 func (r *restorer) write(ctx context.Context, earlier map[string]segment, states []wal.ImageState) error {
-	r.receipt = newReceipt(r.backup)
+	r.receipt = newReceipt(r.backup, r.shards)
 	missing, keep := r.plan(earlier)
 	if err := r.receipt.save(r.dir); err != nil {
 		return err
@@ -200,16 +273,7 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 		return err
 	}
 	r.addPartitions(states)
-	for i := range states {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if err := r.dir.Shard(i).Commit(&states[i]); err != nil {
-			return err
-		}
-	}
-	r.receipt.Journal, err = r.dir.Shard(0).Fingerprint()
-	if err != nil {
+	if err := r.commit(ctx, states); err != nil {
 		return err
 	}
 	if err := r.receipt.save(r.dir); err != nil {
@@ -220,22 +284,27 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 	return r.dir.Finish(id)
 }
 
-// piece is one file of the backup, which becomes one segment.
-type piece struct {
-	partition *backup.Partition
-	file      backup.File
+// commit writes every shard's journal, snapshots and checkpoint table, and notes the fingerprint of journal 0.
+func (r *restorer) commit(ctx context.Context, states []wal.ImageState) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelShards)
+	for i := range states {
+		group.Go(func() error {
+			err := ctx.Err()
+			if err == nil {
+				err = r.dir.Shard(i).Commit(&states[i])
+			}
+			if err == nil && i == 0 {
+				r.receipt.Journal, err = r.dir.Shard(0).Fingerprint()
+			}
+			return err
+		})
+	}
+	return group.Wait()
 }
 
-func (p piece) key() string {
-	return fmt.Sprintf("%d/%d/%d", p.partition.Topic, p.partition.Partition, p.file.First)
-}
-
-func streamOf(p *backup.Partition) wal.StreamID {
-	return wal.StreamID{Kind: wal.Messages, Topic: p.Topic, Partition: p.Partition}
-}
-
-func (r *restorer) shardOf(p *backup.Partition) wal.Image {
-	shard := r.dir.Shard((int(p.Topic) + int(p.Partition)) % len(r.backup.Shards))
+func (r *restorer) shardOf(p partition) wal.Image {
+	shard := r.dir.Shard(p.shard)
 	shard.IndexTimes = feature.Level(r.backup.FeatureLevel) >= feature.TimeIndex.Level
 	return shard
 }
@@ -243,11 +312,10 @@ func (r *restorer) shardOf(p *backup.Partition) wal.Image {
 // plan takes over the segments that an earlier run made from the same bytes. It returns the pieces to copy and the paths to keep.
 func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[string]bool) {
 	keep = map[string]bool{}
-	for i := range r.backup.Partitions {
-		p := &r.backup.Partitions[i]
-		for _, f := range p.Files {
+	for _, p := range r.partitions {
+		for _, f := range p.source.Files {
 			piece := piece{p, f}
-			path, index := r.shardOf(p).SegmentFiles(streamOf(p), wal.Sequence(f.First))
+			path, index := r.shardOf(p).SegmentFiles(p.id, wal.Sequence(f.First))
 			old := earlier[piece.key()]
 			formatAllowed := !old.IndexTimes || r.shardOf(p).IndexTimes
 			if old.Source == f.SHA256 && formatAllowed && isComplete(path, index, old.Size) {
@@ -282,9 +350,8 @@ func (r *restorer) copy(ctx context.Context, pieces []piece) error {
 			break
 		}
 		group.Go(func() error {
-			written, err := r.shardOf(p.partition).WriteSegment(streamOf(p.partition), wal.Sequence(p.file.First), func(each func([]byte) error) error {
-				return r.backup.Records(groupCtx, p.partition, p.file, each)
-			})
+			records := func(each func([]byte) error) error { return r.backup.Records(groupCtx, p.source, p.file, each) }
+			written, err := r.shardOf(p.partition).WriteSegment(p.id, wal.Sequence(p.file.First), records)
 			if err != nil {
 				return err
 			}
@@ -322,13 +389,12 @@ func (r *restorer) progress(total int64) {
 
 // addPartitions tells each shard where its partitions begin and end.
 func (r *restorer) addPartitions(states []wal.ImageState) {
-	for i := range r.backup.Partitions {
-		p := &r.backup.Partitions[i]
-		image := wal.ImagePartition{ID: streamOf(p), First: wal.Sequence(p.Next)}
-		if n := len(p.Files); n > 0 {
-			image.First, image.Newest = wal.Sequence(p.Files[0].First), r.receipt.Segments[piece{p, p.Files[n-1]}.key()].ImageSegment
+	for _, p := range r.partitions {
+		image := wal.ImagePartition{ID: p.id, First: wal.Sequence(p.source.Next)}
+		if files := p.source.Files; len(files) > 0 {
+			image.First = wal.Sequence(files[0].First)
+			image.Newest = r.receipt.Segments[piece{p, files[len(files)-1]}.key()].ImageSegment
 		}
-		s := &states[r.shardOf(p).Journal]
-		s.Partitions = append(s.Partitions, image)
+		states[p.shard].Partitions = append(states[p.shard].Partitions, image)
 	}
 }
