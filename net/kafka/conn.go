@@ -350,6 +350,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 	case relayed:
 		return c.write(response)
 	}
+	c.awaitElection()
 	defer c.fetcher.release()
 	c.s.watchdog.startDeadline(&c.watchdogDeadline, c.View.Writable)
 	defer c.watchdogDeadline.stop()
@@ -361,6 +362,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 		c.watchdogDeadline.stop()
 		return c.rejectOverLimit(h, req)
 	}
+	c.addLeaderHints(h.version, resp)
 	if err := c.respond(h, resp); err != nil || c.login.step != loginRejected {
 		return err
 	}

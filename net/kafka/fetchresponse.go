@@ -17,7 +17,8 @@ const minZeroCopyBytes = 16 << 10
 // Each piece is either a slice of *buf or a part of the larger batches. The batches come from parts, which are in the
 // same order as the partitions of resp.
 //
-// The list of aborted transactions is always null, and the only tagged field is the diverging epoch.
+// The list of aborted transactions is always null. The only tagged fields are the diverging epoch and the leader
+// hints.
 func encodeFetch(
 	buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch,
 ) (frame []record.Piece) {
@@ -71,7 +72,11 @@ func encodeFetch(
 		}
 		e.emptyTags()
 	}
-	e.emptyTags()
+	if h.version >= firstFetchWithLeaderHints && len(resp.Brokers) > 0 {
+		e.endpointTags(resp.Brokers)
+	} else {
+		e.emptyTags()
+	}
 	*buf, frame = e.b, append(frame, record.Piece{Data: e.b[start:]})
 	be.PutUint32(frame[0].Data, uint32(len(e.b)+external-sizePrefixLen))
 	return frame
@@ -111,14 +116,48 @@ func (a *wireWriter) emptyTags() {
 	}
 }
 
+// partitionTags appends the tagged fields of a partition.
 func (a *wireWriter) partitionTags(p *kmsg.FetchResponseTopicPartition) {
-	if !a.flexible || p.DivergingEpoch.EndOffset < 0 {
-		a.emptyTags()
+	if !a.flexible {
 		return
 	}
-	const count, divergingEpochTag, size = 1, 0, 4 + 8 + 1
-	a.b = append(a.b, count, divergingEpochTag, size)
-	a.int32(p.DivergingEpoch.Epoch)
-	a.int64(p.DivergingEpoch.EndOffset)
-	a.emptyTags()
+	countAt := len(a.b)
+	a.b = append(a.b, 0)
+	if p.DivergingEpoch.EndOffset >= 0 {
+		const divergingEpochTag, size = 0, 4 + 8 + 1
+		a.b[countAt]++
+		a.b = append(a.b, divergingEpochTag, size)
+		a.int32(p.DivergingEpoch.Epoch)
+		a.int64(p.DivergingEpoch.EndOffset)
+		a.emptyTags()
+	}
+	if p.CurrentLeader.LeaderID >= 0 {
+		const currentLeaderTag, size = 1, 4 + 4 + 1
+		a.b[countAt]++
+		a.b = append(a.b, currentLeaderTag, size)
+		a.int32(p.CurrentLeader.LeaderID)
+		a.int32(p.CurrentLeader.LeaderEpoch)
+		a.emptyTags()
+	}
+}
+
+// endpointTags appends the tagged fields of a response that has the addresses of leaders.
+func (a *wireWriter) endpointTags(brokers []kmsg.FetchResponseBroker) {
+	field := wireWriter{flexible: true}
+	field.length(len(brokers))
+	for _, b := range brokers {
+		field.int32(b.NodeID)
+		field.string(b.Host)
+		field.int32(b.Port)
+		if b.Rack == nil {
+			field.length(-1)
+		} else {
+			field.string(*b.Rack)
+		}
+		field.emptyTags()
+	}
+	const count, nodeEndpointsTag = 1, 0
+	a.b = append(a.b, count, nodeEndpointsTag)
+	a.b = binary.AppendUvarint(a.b, uint64(len(field.b)))
+	a.b = append(a.b, field.b...)
 }

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,6 +22,9 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 			if i == 1 {
 				p.DivergingEpoch.Epoch, p.DivergingEpoch.EndOffset = 8, 0
 			}
+			if i%2 == 1 {
+				p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = int32(i-1), 9
+			}
 			p.RecordBatches = bytes.Repeat([]byte{byte(i + 1)}, size)
 			topic.Partitions = append(topic.Partitions, p)
 		}
@@ -38,6 +42,11 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 	served := startBroker(t, Options{}).kafka.routes[int16(kmsg.Fetch)]
 	for version := served.minVersion; version <= served.maxVersion; version++ {
 		h := requestHeader{int16(kmsg.Fetch), version, 77}
+		if version == firstFetchWithLeaderHints {
+			resp.Brokers = []kmsg.FetchResponseBroker{
+				{NodeID: 0, Host: strings.Repeat("h", 200), Port: 1}, {NodeID: 2, Host: "b", Port: 2, Rack: new("r")},
+			}
+		}
 		var parts [][]byte
 		for _, piece := range encodeFetch(new([]byte), h, resp, gathered) {
 			parts = append(parts, piece.Data)

@@ -26,6 +26,8 @@ type pipeline struct {
 	// timeOutPipeline has responded to the requests. No response is written after that.
 	writeMu  sync.Mutex
 	timedOut bool
+	// hintLimiter is guarded by writeMu too.
+	hintLimiter hintLimiter
 
 	mu    sync.Mutex
 	queue container.Deque[*pendingProduce]

@@ -106,6 +106,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 		}
 		c.RefreshView()
 	}
+	c.awaitElection()
 	c.s.watchdog.startDeadline(&r.watchdogDeadline, c.View.Writable)
 	r.admittedAt = time.Now()
 	r.submit()
@@ -371,6 +372,9 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 			}
 		}
 		addProduceResult(resp, b.topic, out)
+	}
+	if !ok {
+		r.addLeaderHints(resp)
 	}
 	return resp, ok
 }

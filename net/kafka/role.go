@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -28,6 +29,8 @@ func (r replicaGroupRole) brokerID(node int32) int32 {
 type roleCache struct {
 	latest   atomic.Pointer[observedRole]
 	joinFile joinFile
+	// memberRegistry is the latest registry in which the replica group was a member, or nil.
+	memberRegistry atomic.Pointer[coord.Registry]
 }
 
 // observedRole is a role, and the version of the member list in which it was found.
@@ -42,6 +45,7 @@ func (c *roleCache) observe(v *engine.View) {
 	var now observedRole
 	if own := api.KafkaClusterMembership(v).Own(); own != nil {
 		now.replicaGroupRole = replicaGroupRole{isMember: true, memberSlot: own.Slot}
+		c.memberRegistry.Store(v.Registry)
 	} else if v.Registry == nil || v.Refilling {
 		return
 	}

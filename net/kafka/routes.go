@@ -57,7 +57,7 @@ func (s *Server) addRoutes() {
 	}
 	addRoute(s, 0, 1, (*conn).saslHandshake)
 	addRoute(s, 0, 2, (*conn).saslAuthenticate)
-	addRoute(s, 4, firstFetchWithTopicIDs, (*conn).fetch)
+	addRoute(s, 4, firstFetchWithLeaderHints, (*conn).fetch)
 	addRoute(s, 0, 7, (*conn).listOffsets)
 	addRoute(s, 0, 4, (*conn).offsetForLeaderEpoch)
 	addRoute(s, 0, 12, (*conn).metadata)

@@ -43,6 +43,8 @@ type Server struct {
 	racks      *rackDirectory
 	roleCache  roleCache
 
+	electionGate electionGate
+
 	homeLink         *homelink.Link
 	groupCoordinator *groups.Coordinator
 	shareCoordinator *share.Coordinator
@@ -82,6 +84,9 @@ func Listen(o Options) (*Server, error) {
 	s.sendfileEnabled.Store(o.Sendfile || o.VerifiedSendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.electionGate = electionGate{
+		listenerContext: s.ctx, broker: o.Broker, cluster: o.Cluster, maxWait: maxElectionWait,
+	}
 	s.groupCoordinator = groups.New(o.Broker.View, o.Logger)
 	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it

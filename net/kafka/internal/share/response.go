@@ -17,7 +17,7 @@ type partitionID struct {
 	index int32
 }
 
-// noLeaderHint makes a client ask for metadata if it needs the leader.
+// noLeaderHint makes a client ask for metadata if it needs the leader. The listener replaces it if it can.
 var noLeaderHint = kmsg.ShareFetchResponseTopicPartitionCurrentLeader{LeaderID: -1, LeaderEpoch: -1}
 
 // responseBuilder builds the topics of a ShareFetch response, in which each partition appears once.
