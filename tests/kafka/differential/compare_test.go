@@ -132,7 +132,8 @@ func (b treeBuilder) quote(s string) string {
 // difference is one field on which the brokers disagree.
 type difference struct{ field, kafka, ours string }
 
-// compare lists the differences. Next to an error code other than 0 nothing else is compared, since clients ignore it.
+// compare lists the differences. Next to an error code other than 0 only a leader hint is compared, since clients
+// ignore the rest.
 func compare(path string, kafka, ours *tree) (found []difference) {
 	if kafka.value != "" || ours.value != "" {
 		if kafka.value != ours.value {
@@ -148,6 +149,8 @@ func compare(path string, kafka, ours *tree) (found []difference) {
 				names = append(names, c.name)
 			}
 		}
+	} else if k == o {
+		names = append(names, "CurrentLeader")
 	}
 	for _, name := range names {
 		inner := path + name

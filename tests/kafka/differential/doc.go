@@ -9,6 +9,7 @@
 // ids and member ids, have been replaced by aliases. Generators see only Kafka's responses.
 //
 // Share groups and the consumer protocol are also compared on three nodes with TLS, where a follower is asked first.
+// TestSoakSameRefusalsAsKafka compares leader hints and access rules, with two Kafka brokers.
 //
 // A generator that sends through run.transmit has some of its requests delayed or repeated.
 //

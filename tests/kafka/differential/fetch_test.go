@@ -4,6 +4,8 @@ package differential
 
 import (
 	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -102,6 +104,23 @@ func (r *run) fetchAtLimits() {
 	addFetch(req, first, 0)
 	addFetch(req, second, 0)
 	r.askIn(sharedFetchLimit, req)
+}
+
+// fetchByStaleIDs reads a topic that was deleted and created again, in each version that has topic ids. It uses the
+// current id, the former one, and one that never existed.
+func (r *run) fetchByStaleIDs() {
+	t := r.scratchTopic(nil)
+	r.storeOne(partition{t, 0})
+	r.ask(&kmsg.DeleteTopicsRequest{Version: 1, TopicNames: []string{t.name}, TimeoutMillis: timeoutMs})
+	r.awaitMetadata()
+	r.create(t, nil)
+	for id, want := range map[[16]byte]*kerr.Error{
+		t.id: nil, t.formerID: kerr.UnknownTopicID, topicID("never issued"): kerr.UnknownTopicID,
+	} {
+		req := kmsg.NewPtrFetchRequest()
+		addFetch(req, partition{&topic{id: id}, 0}, 0)
+		r.askInVersionsSince(topicIDFetch, admin, req, want)
+	}
 }
 
 // fetchWaiting waits at the end of a partition for a batch, which arrives before or after the request.

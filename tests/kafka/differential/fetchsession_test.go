@@ -7,13 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// topicIDFetch is the first version of Fetch that names topics by id.
-const topicIDFetch = 13
+// The first versions of Fetch that name topics by id, and that have leader hints.
+const topicIDFetch, leaderHintFetch = 13, 16
 
 // fetchInSession takes a fetch session through its life, with each kind of change and of mistake.
 func (r *run) fetchInSession() {
 	first, second := partition{r.scratchTopic(nil), 0}, partition{r.scratchTopic(nil), 0}
-	version := pick[int16](r, 7, 11, 12, topicIDFetch, topicIDFetch)
+	version := pick[int16](r, 7, 11, 12, topicIDFetch, leaderHintFetch)
 	var id, epoch int32
 	step := func(situation string, edits ...func(*kmsg.FetchRequest)) {
 		req := kmsg.NewPtrFetchRequest()
@@ -60,7 +60,7 @@ func (r *run) fetchInSession() {
 	}
 	step("the other way to name topics", func(req *kmsg.FetchRequest) {
 		req.Version = topicIDFetch
-		if version == topicIDFetch {
+		if version >= topicIDFetch {
 			req.Version--
 		}
 	})
@@ -80,7 +80,9 @@ func (r *run) fetchInSession() {
 }
 
 // storeOne appends an uncompressed batch of one record.
-func (r *run) storeOne(to partition) {
+func (r *run) storeOne(to partition) { r.ask(r.produceOneRequest(to)) }
+
+func (r *run) produceOneRequest(to partition) *kmsg.ProduceRequest {
 	d := &draft{records: []kmsg.Record{{Value: []byte("a")}}, RecordBatch: kmsg.RecordBatch{
 		Magic: 2, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
 		FirstTimestamp: baseTime, MaxTimestamp: baseTime, NumRecords: 1,
@@ -88,7 +90,7 @@ func (r *run) storeOne(to partition) {
 	req := r.produceRequest()
 	req.Acks = -1
 	addBatch(req, to, d.encode())
-	r.ask(req)
+	return req
 }
 
 // overtakeInSession sends a session's next request on another connection while its last one is still waiting.

@@ -229,6 +229,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.lookUpOddTimestamps()
 		r.overtakeInSession()
 		r.subtractAfterSpace()
+		r.fetchByStaleIDs()
 	}
 }
 
@@ -303,7 +304,7 @@ func startMortard(t *testing.T) *broker {
 
 // meet learns a broker's versions, node id and leader epoch, and waits until its coordinators are ready.
 func meet(t *testing.T, b *broker) *broker {
-	c, err := dial(b.addr, admin, b.tls)
+	c, err := b.dial(admin)
 	must(t, err)
 	defer c.Close()
 	ask := func(req kmsg.Request) kmsg.Response {

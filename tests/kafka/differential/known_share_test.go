@@ -52,9 +52,10 @@ var knownOfShareGroups = []knownDifference{
 		}},
 	},
 	{
-		what: "ShareFetch, ShareAcknowledge: the current leader", kafka: "node 0 and epoch 0 without an error",
-		ours:   "always -1",
-		reason: "Clients read it only with an error about the leader, and ask for metadata if it is -1.",
+		what:   "ShareFetch, ShareAcknowledge: the current leader, without an error about the leader",
+		kafka:  "node 0 and epoch 0",
+		ours:   "-1",
+		reason: "Clients read it only with such an error.",
 		patterns: []pattern{{
 			api: "Share(Fetch|Acknowledge)", field: "Topics.Partitions.CurrentLeader.Leader(ID|Epoch)",
 			kafka: "0|1000", ours: "-1",

@@ -88,8 +88,8 @@ other, and on an entry that no longer occurs.
 Each entry about offsets, errors, transactions or groups says why no client loses, repeats or skips a message through
 it, or names its **cost**. "Clients" are the Java client, Streams, librdkafka, sarama and franz-go.
 
-The test ignores error messages, throttle times, the order of topics and the like, the other fields of a failed
-entry, and the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.
+The test ignores error messages, throttle times, the order of topics and the like, a failed entry's fields other than
+its leader, and the ids and addresses that a broker chooses. It does not cover logins, expiring sessions or failover.
 Another test compares groups that [mix both protocols](kafka.md#the-consumer-protocol), with the Java client.
 See also [what is not offered](../clients/kafka.md#what-is-not-offered) and the [limits](limits.md).
 

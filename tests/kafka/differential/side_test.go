@@ -33,6 +33,22 @@ type broker struct {
 	// For a cluster, addr is the leader's address and follower that of another node.
 	follower string
 	tls      *tls.Config
+	// token is the password with which clients log in, if the broker has users.
+	token string
+}
+
+// dial opens a connection for the named client. A failed login shows in the response to its first request.
+func (b *broker) dial(client string) (*conn, error) {
+	addr := b.addr
+	if client == followerClient {
+		addr = b.follower
+	}
+	c, err := dial(addr, client, b.tls)
+	if err == nil && b.token != "" {
+		c.send(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+		c.send(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00user\x00" + b.token)})
+	}
+	return c, err
 }
 
 // side is a broker as one seed sees it. It translates between the broker's own ids and their aliases.
@@ -64,11 +80,7 @@ func (s *side) hangUp(client string) {
 func (s *side) send(client string, req kmsg.Request) (*call, error) {
 	if c := s.conns[client]; c == nil || c.broken() {
 		s.hangUp(client)
-		addr := s.addr
-		if client == followerClient {
-			addr = s.follower
-		}
-		c, err := dial(addr, client, s.tls)
+		c, err := s.dial(client)
 		if err != nil {
 			return nil, err
 		}
