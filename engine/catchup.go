@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -78,7 +79,7 @@ func (c *catchupReceiver) releaseHeldFrames() {
 }
 
 const (
-	// catchupRetryInterval is how long a node waits for the next frame before it repeats its catch-up request.
+	// catchupRetryInterval is how long a node waits for more data before it repeats its catch-up request.
 	catchupRetryInterval = 5 * time.Second
 	// catchupWriteTimeout replaces catchupRetryInterval once everything has arrived and is being written.
 	catchupWriteTimeout = time.Minute
@@ -87,7 +88,21 @@ const (
 	lowSpaceTrialInterval = time.Minute
 	// suspectAnnounceTimeout bounds the wait for a leader to learn that a node is suspect.
 	suspectAnnounceTimeout = 3 * time.Second
+	// maxBulkFrameWait bounds the wait for a transfer's next frame while data keeps arriving, since that data may belong
+	// to other transfers. It lets the largest frame through at 150 kB/s.
+	maxBulkFrameWait = 2 * time.Minute
 )
+
+// lastBulkDataAt returns when a transfer from a peer last seemed to move. On a slow link, that can be long after its
+// last frame: the next one may be large, or queued after those of other logs. Repeating the request would then only
+// send the same data again.
+func lastBulkDataAt(peers port.Peers, from replica.NodeID, lastFrameAt, now time.Duration) time.Duration {
+	meter, ok := peers.(port.BulkMeter)
+	if !ok || now-lastFrameAt >= maxBulkFrameWait {
+		return lastFrameAt
+	}
+	return max(lastFrameAt, now-meter.SinceBulkData(from))
+}
 
 // onBehindFrame handles a BEHIND frame, by which the leader reports that its memory no longer holds the next rounds
 // that this node's log needs. If the shard confirms that it lacks them, the state machine starts a catch-up.
@@ -392,6 +407,9 @@ func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 			continue
 		}
 		n.reclaimDamagedDataSpace(now, c)
+		if now >= c.requestRetryAt && c.transfer != (peerwire.Transfer{}) {
+			c.requestRetryAt = lastBulkDataAt(n.opts.Peers, c.request.Leader, c.lastFrameAt, now) + catchupRetryInterval
+		}
 		switch {
 		case now < c.requestRetryAt:
 		case c.stage == catchupRequesting && n.logStates.getOrCreate(log).catchupUnfinished && c.electionFetch == nil &&

@@ -33,7 +33,7 @@ type electionRoundFetch struct {
 }
 
 const (
-	// A FETCH is repeated if no frame arrives for electionFetchRetryInterval. The fetch fails if none
+	// A FETCH is repeated if no data arrives for electionFetchRetryInterval. The fetch fails if none
 	// arrives for electionFetchTimeout.
 	electionFetchRetryInterval = 500 * time.Millisecond
 	electionFetchTimeout       = 5 * time.Second
@@ -206,10 +206,18 @@ func (n *Node) advanceElectionFetches(now time.Duration) (next time.Duration) {
 			}
 			next = min(next, now+electionFetchRetryInterval)
 		case f.retryAt == 0:
-		case now-f.lastFrameAt >= electionFetchTimeout:
-			n.failElectionFetch(f, fmt.Errorf("no response for %v", electionFetchTimeout))
 		case now >= f.retryAt:
-			n.requestRounds(f)
+			dataAt := lastBulkDataAt(n.opts.Peers, f.request.From, f.lastFrameAt, now)
+			if now-dataAt >= electionFetchTimeout {
+				n.failElectionFetch(f, fmt.Errorf("no response for %v", electionFetchTimeout))
+				continue
+			}
+			if now-dataAt < electionFetchRetryInterval {
+				f.retryAt = dataAt + electionFetchRetryInterval
+				n.stateMachine.Fetching(now, f.request.Epoch)
+			} else {
+				n.requestRounds(f)
+			}
 			next = min(next, f.retryAt)
 		default:
 			next = min(next, f.retryAt)

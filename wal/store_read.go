@@ -397,6 +397,11 @@ func (s *Store) hasReadMemory(bytes int64) bool {
 	return p.InUse()+bytes <= p.Limit()-min(appendReserveBytes, p.Limit()*3/8)
 }
 
+// LacksReadMemory reports whether a bulk read of MaxReadBytes would now fail with ErrNoMemory.
+func (s *Store) LacksReadMemory() bool { return !s.hasReadMemory(MaxReadBytes + s.lightReadReserve()) }
+
+func (s *Store) lightReadReserve() int64 { return min(lightReadReserveBytes, s.o.Pool.Limit()/16) }
+
 // allocReadBuffer returns memory for a read, nil where there is none.
 func (s *Store) allocReadBuffer(bytes int) *ring.Slab {
 	if !s.hasReadMemory(int64(bytes)) {
@@ -408,8 +413,7 @@ func (s *Store) allocReadBuffer(bytes int) *ring.Slab {
 // allocWindow is allocReadBuffer for the read's next window. A window for one large record may use the reserve for
 // light reads, because it might otherwise never fit.
 func (t *readTask) allocWindow(bytes int) *ring.Slab {
-	reserve := min(lightReadReserveBytes, t.s.o.Pool.Limit()/16)
-	if t.req.Bulk && bytes <= 2*MaxReadBytes && !t.s.hasReadMemory(int64(bytes)+reserve) {
+	if t.req.Bulk && bytes <= 2*MaxReadBytes && !t.s.hasReadMemory(int64(bytes)+t.s.lightReadReserve()) {
 		return nil
 	}
 	return t.s.allocReadBuffer(bytes)

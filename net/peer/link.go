@@ -72,6 +72,7 @@ type linkStats struct {
 	sentBytes, receivedBytes    atomic.Uint64
 	framesOut, framesIn         atomic.Uint64
 	refusedFrames, connectCount atomic.Uint64
+	payloadArrivedAtNanos       atomic.Int64 // the uptime at which bytes of a payload last arrived; bulk lane only
 	roundTripNanos              atomic.Int64
 	protocolVersion             atomic.Uint32 // 0 without a connection
 }

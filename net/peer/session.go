@@ -231,6 +231,7 @@ func (s *session) readBody(h *peerwire.Header) (*Payload, error) {
 	}
 	n := copy(p.buf[:min(h.Len, len(p.buf))], s.readBuf[s.readStart:s.readEnd])
 	s.readStart += n
+	s.notePayloadArrival()
 	for n < h.Len {
 		if n == len(p.buf) {
 			p = s.link.t.payloadPool.grow(p, min(h.Len, 2*n))
@@ -241,12 +242,19 @@ func (s *session) readBody(h *peerwire.Header) (*Payload, error) {
 			p.discard()
 			return nil, err
 		}
+		s.notePayloadArrival()
 	}
 	if s.checksums.in.Sum(head[:], p.buf[:h.Len], nil) != h.Sum {
 		p.discard()
 		return nil, fmt.Errorf("%v: %w", h.Kind, peerwire.ErrChecksum)
 	}
 	return p, nil
+}
+
+func (s *session) notePayloadArrival() {
+	if s.link.lane == peerwire.Bulk {
+		s.link.stats.payloadArrivedAtNanos.Store(int64(s.link.t.uptime()))
+	}
 }
 
 // decompress decodes body into a new payload, and releases compressed.

@@ -106,3 +106,13 @@ func (t *Transport) RoundTrip(to replica.NodeID) time.Duration {
 	}
 	return time.Duration(l.stats.roundTripNanos.Load())
 }
+
+// SinceBulkData returns how long ago bytes of a payload last arrived on the bulk lane from a node, even if their frame
+// is incomplete. If none have, it returns the age of the transport.
+func (t *Transport) SinceBulkData(from replica.NodeID) time.Duration {
+	var arrivedAt time.Duration
+	if l := t.link(from, peerwire.Bulk); l != nil {
+		arrivedAt = time.Duration(l.stats.payloadArrivedAtNanos.Load())
+	}
+	return t.uptime() - arrivedAt
+}

@@ -35,6 +35,12 @@ type RoundTripMeter interface {
 	RoundTrip(to replica.NodeID) time.Duration
 }
 
+// BulkMeter is implemented by Peers that see a frame arrive before it is complete.
+type BulkMeter interface {
+	// SinceBulkData returns how long ago bytes of a payload last arrived on the bulk connection from a node.
+	SinceBulkData(from replica.NodeID) time.Duration
+}
+
 // Cluster describes a replica group from one node's point of view. It is immutable.
 type Cluster struct {
 	Self  replica.NodeID

@@ -137,7 +137,7 @@ func (f *follower) releaseFrames() {
 }
 
 // enqueueIncoming adds a peer's round to the backlog for the journal. If the round cannot be queued now it is dropped,
-// and the peer sends it again.
+// and the next round or probe reveals the gap.
 func (f *follower) enqueueIncoming(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.appendFrame.Epoch == f.repl.log.Epoch() {
 		f.highestOfferedIndex = max(f.highestOfferedIndex, pf.appendFrame.Prev.Index, pf.appendFrame.Point.Index)
@@ -183,6 +183,10 @@ func (f *follower) appendFrames() {
 	for f.incomingRounds.Len() > 0 && s.journal.Err() == nil {
 		pf := *f.incomingRounds.Front()
 		if len(pf.payloadData()) > 0 && s.journal.Busy() {
+			return
+		}
+		// A rejection reports only the flushed rounds, so the leader would resend those that are being written.
+		if last := f.repl.log.Last().Index; pf.appendFrame.Prev.Index > last && f.repl.log.FlushedIndex() < last {
 			return
 		}
 		if f.awaitsDiskSpace && f.mustWaitForDiskSpace(pf) {

@@ -100,6 +100,11 @@ func (h *history) add(i replica.Index, round historyRound) {
 	}
 	h.stored.Push(round)
 	h.memoryBytes += int64(round.round.MemoryBytes())
+	h.evictExcess()
+}
+
+// evictExcess releases the oldest rounds beyond maxBytes, unless they are pinned.
+func (h *history) evictExcess() {
 	for h.memoryBytes > h.maxBytes && h.stored.Len() > 1 && !h.oldestIsPinned() {
 		h.evictOldest()
 	}
@@ -131,6 +136,14 @@ func (h *history) release() {
 // pin keeps the rounds from an index on for historyPinDuration. It replaces any earlier pin.
 func (h *history) pin(from replica.Index) {
 	h.pinnedFromIndex, h.pinnedUntil = from, h.now()+historyPinDuration
+}
+
+// dropPin ends the pin, and releases the rounds that only the pin has kept. It does nothing if there are none.
+func (h *history) dropPin() {
+	if h.memoryBytes > h.maxBytes {
+		h.pinnedUntil = 0
+		h.evictExcess()
+	}
 }
 
 // extendPin is like pin, but rounds that are pinned already stay pinned.

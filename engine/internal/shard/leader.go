@@ -82,7 +82,11 @@ func (l *leader) handleFrame(pf *peerFrame) {
 	pf.releaseAndRecycle()
 }
 
-func (l *leader) onPeerConnected(peer replica.NodeID) { l.repl.log.Resend(peer) }
+func (l *leader) onPeerConnected(peer replica.NodeID) {
+	if sender := l.senderTo(peer); sender != nil {
+		sender.resendUnacked()
+	}
+}
 
 func (l *leader) sendToFollowers() {
 	for i := range l.senders {
@@ -94,7 +98,7 @@ func (l *leader) sendPending(now time.Duration) (next time.Duration) {
 	l.sendToFollowers()
 	next = wal.Never
 	for i := range l.senders {
-		next = min(next, l.senders[i].resendUnacked(now))
+		next = min(next, l.senders[i].probeIfSilent(now))
 	}
 	return next
 }

@@ -12,19 +12,38 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// roundResendTimeout is how long a leader waits for an acknowledgement before it sends the rounds again.
-const roundResendTimeout = time.Second
+const (
+	// probeInterval is how long a leader waits for an acknowledgement before it probes the follower. It is also the
+	// shortest time between two resends for a gap, and between two notices that the follower is behind.
+	probeInterval = time.Second
+	// maxCountedProbes bounds roundSender.openProbeCount, and so the round trips by which lost probes delay a resend.
+	maxCountedProbes = 32
+)
 
 // roundSender sends a leader's rounds to one follower, and handles that follower's responses.
+//
+// It resends rounds only after a lost connection, or when the follower reports a gap. Silence proves nothing, because
+// the rounds may still be queued on a slow link. The sender then queues a probe after them, which the follower rejects
+// if it has dropped any.
 type roundSender struct {
-	repl *replication
-	peer replica.NodeID
+	repl     *replication
+	peer     replica.NodeID
+	instance replica.Instance // as of the last join
 
 	// hasUnackedRounds is set while the follower has not acknowledged all that it was sent. awaitingAckSince is the
-	// start of the resend timeout. The timeout restarts when ackedIndex advances and when the rounds are resent.
+	// start of the wait for that. The wait restarts when ackedIndex advances, and after each timeout.
 	hasUnackedRounds bool
 	awaitingAckSince time.Duration
 	ackedIndex       replica.Index
+	// needsProbe is set until the transport has accepted a probe.
+	needsProbe bool
+	// openProbeCount is how many of the probes since the last resend the follower may still reject, and lastProbedIndex
+	// is the round that the newest one asked for. staleProbeCount is the same count for the earlier probes, whose
+	// rejections say nothing about the resent rounds.
+	openProbeCount, staleProbeCount int
+	lastProbedIndex                 replica.Index
+	nextResendAt                    time.Duration // gaps are ignored until then
+
 	// needsCatchup is set if the follower needs rounds that are no longer in memory. behindNotifiedAt is when the
 	// follower was last notified of that.
 	needsCatchup     bool
@@ -42,11 +61,43 @@ type roundSender struct {
 	catchupTracker   catchupTracker
 }
 
-// join starts sending to a follower whose log ends at end.
+// join starts sending to a follower whose log ends at end. A follower also joins again after a pause, when the rounds
+// that it lacks may still be on their way. It then gets a probe instead of a second copy.
 func (s *roundSender) join(o replica.PeerJoined, end replica.End) {
 	r := s.repl
-	s.logDivergence(r.log.Join(s.peer, o.Epoch, o.Instance, o.Voter, end))
+	_, firstUnsent := r.log.PeerWindow(s.peer)
+	err := r.log.Join(s.peer, o.Epoch, o.Instance, o.Voter, end)
+	s.logDivergence(err)
 	s.catchupTracker.begin(r.shard.cfg.Now(), r.log.Last().Index)
+	if err == nil && o.Instance == s.instance && !s.lacksEvictedRounds() {
+		s.skipRoundsBefore(firstUnsent)
+	}
+	s.instance, s.nextResendAt = o.Instance, 0
+}
+
+// skipRoundsBefore counts the rounds before an index as sent, and probes for them.
+func (s *roundSender) skipRoundsBefore(index replica.Index) {
+	for {
+		send, _ := s.repl.log.Next(s.peer)
+		if send.Index == 0 || send.Index >= index {
+			return
+		}
+		s.repl.log.Sent(s.peer, send)
+		s.needsProbe = true
+	}
+}
+
+// lacksEvictedRounds reports whether a round that the follower has not acknowledged has left the history.
+func (s *roundSender) lacksEvictedRounds() bool {
+	acked, _ := s.repl.log.PeerWindow(s.peer)
+	return acked+1 < s.repl.firstIndexInMemory()
+}
+
+// resendUnacked makes sendRounds start again after the last acknowledged round.
+func (s *roundSender) resendUnacked() {
+	s.repl.log.Resend(s.peer)
+	s.staleProbeCount, s.openProbeCount = s.openProbeCount, 0
+	s.nextResendAt = s.repl.shard.cfg.Now() + probeInterval
 }
 
 // onAck handles an acknowledgement, and reports whether it has advanced the commit index.
@@ -55,6 +106,9 @@ func (s *roundSender) onAck(f *peerwire.Flushed, arrivedAt time.Duration) bool {
 	if f.Epoch == r.log.Epoch() {
 		s.ackTimer.onAck(f.Index, arrivedAt, r.history.sealedAt)
 		s.sampleFlushLatency(f.Index, arrivedAt)
+		if f.Index >= s.lastProbedIndex {
+			s.openProbeCount, s.staleProbeCount = 0, 0
+		}
 	}
 	return r.log.PeerFlushed(s.peer, f.Epoch, f.Instance, f.Voter, f.Index)
 }
@@ -71,7 +125,20 @@ func (s *roundSender) sampleFlushLatency(index replica.Index, arrivedAt time.Dur
 	}
 }
 
+// onRejected handles a rejection. One gap can cause several of them, but only one resend.
 func (s *roundSender) onRejected(f *peerwire.Reject) {
+	if f.Verdict == replica.Gap && f.Epoch == s.repl.log.Epoch() && f.Instance == s.instance {
+		if s.staleProbeCount > 0 {
+			// A rejection does not name its probe, so it may concern the resent rounds after all. Ask again.
+			s.staleProbeCount--
+			s.needsProbe = true
+			return
+		}
+		if s.repl.shard.cfg.Now() < s.nextResendAt {
+			return // if the gap remains, the next probe finds it
+		}
+		s.resendUnacked()
+	}
 	s.logDivergence(s.repl.log.Rejected(s.peer, f.Epoch, f.Instance, f.Verdict, f.End))
 }
 
@@ -92,6 +159,9 @@ func (s *roundSender) logDivergence(err error) {
 func (s *roundSender) sendRounds() {
 	for {
 		send, ok := s.repl.log.Next(s.peer)
+		if s.needsProbe && send.Epoch != 0 {
+			s.sendProbe(send) // if it is refused, needsProbe stays set
+		}
 		if !ok {
 			s.needsCatchup = false
 			s.expediteCommit(send)
@@ -114,7 +184,12 @@ func (s *roundSender) sendRounds() {
 // the connection is down or full.
 func (s *roundSender) sendProbe(send replica.Send) (queued bool) {
 	probe := peerwire.Append{Log: uint16(s.repl.shard.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
-	return s.repl.peers.Append(s.peer, &probe, nil, nil)
+	if !s.repl.peers.Append(s.peer, &probe, nil, nil) {
+		return false
+	}
+	s.needsProbe, s.lastProbedIndex = false, max(s.lastProbedIndex, send.Prev.Index)
+	s.openProbeCount = min(s.openProbeCount+1, maxCountedProbes)
+	return true
 }
 
 // sendRound queues a round. It returns false if the connection is down or full, or if the round is not in memory.
@@ -163,7 +238,7 @@ func (s *roundSender) expediteCommit(idle replica.Send) {
 // notifyBehind periodically tells the follower that it needs rounds that are no longer in memory.
 func (s *roundSender) notifyBehind() {
 	r, now := s.repl, s.repl.shard.cfg.Now()
-	if s.needsCatchup && now-s.behindNotifiedAt < roundResendTimeout {
+	if s.needsCatchup && now-s.behindNotifiedAt < probeInterval {
 		return
 	}
 	s.needsCatchup, s.behindNotifiedAt = true, now
@@ -173,13 +248,13 @@ func (s *roundSender) notifyBehind() {
 	}, nil, nil)
 }
 
-// resendUnacked resends the rounds that the follower has not acknowledged within roundResendTimeout, because the
-// transport may have lost them. It returns when the next timeout expires.
-func (s *roundSender) resendUnacked(now time.Duration) (next time.Duration) {
+// probeIfSilent probes a follower that has acknowledged nothing for probeInterval, although it was sent something. It
+// returns when the next timeout expires.
+func (s *roundSender) probeIfSilent(now time.Duration) (next time.Duration) {
 	log := s.repl.log
 	next = wal.Never
 	if s.needsCatchup {
-		next = s.behindNotifiedAt + roundResendTimeout
+		next = s.behindNotifiedAt + probeInterval
 	}
 	if !log.Unanswered(s.peer) {
 		s.hasUnackedRounds = false
@@ -188,10 +263,15 @@ func (s *roundSender) resendUnacked(now time.Duration) (next time.Duration) {
 	if acked, _ := log.PeerWindow(s.peer); !s.hasUnackedRounds || acked != s.ackedIndex {
 		s.hasUnackedRounds, s.ackedIndex, s.awaitingAckSince = true, acked, now
 	}
-	if now-s.awaitingAckSince >= roundResendTimeout {
+	if now-s.awaitingAckSince >= probeInterval {
 		s.awaitingAckSince = now
-		log.Resend(s.peer)
+		if s.lacksEvictedRounds() {
+			// This sends no rounds, but offers a catch-up. A follower with a full disk may need one to free space.
+			log.Resend(s.peer)
+		} else {
+			s.needsProbe = true
+		}
 		s.sendRounds()
 	}
-	return min(next, s.awaitingAckSince+roundResendTimeout)
+	return min(next, s.awaitingAckSince+probeInterval)
 }

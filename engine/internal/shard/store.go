@@ -318,6 +318,7 @@ func (l *storeLoop) handleMessage(m *storeMessage) {
 			l.fail(err)
 		}
 	case storeRead:
+		l.freeMemoryForRead(m.read)
 		l.segmentStore.Read(m.read)
 	case storeRunQuery:
 		m.callback()
@@ -380,4 +381,16 @@ func (l *storeLoop) fail(err error) {
 	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(),
 		"err", err)
 	l.shard.stopWrites(fmt.Errorf("store %d: %w", l.shard.id, err))
+}
+
+// freeMemoryForRead takes memory back from the history if reads lack it, so that a refused read succeeds when it is
+// retried. The reads of a catch-up, which salvage, leave a current pin alone, because that catch-up depends on it.
+func (l *storeLoop) freeMemoryForRead(req *wal.ReadRequest) {
+	switch r := l.shard.repl; {
+	case r == nil || !l.segmentStore.LacksReadMemory():
+	case req.Salvage:
+		l.shard.post(r.history.evictExcess)
+	default:
+		l.shard.post(r.history.dropPin)
+	}
 }
