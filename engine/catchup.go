@@ -395,8 +395,13 @@ func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 // sending. It returns when to call it again.
 func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
-	for log := range len(n.shards()) {
-		c := n.logStates.getOrCreate(log).catchup
+	leader, _ := n.stateMachine.Leader()
+	shards := n.shards()
+	for log := range shards {
+		l := n.logStates.getOrCreate(log)
+		c := l.catchup
+		lags := leader != 0 && (c != nil || l.isIncomplete())
+		l.catchupStall.observe(now, lags, shards.CommittedRoundCount(log), n.log, log)
 		if c != nil && c.afterProgressSaved != nil {
 			if now >= c.saveRetryAt {
 				n.saveCatchupProgress(log, c, c.afterProgressSaved)

@@ -200,6 +200,9 @@ type NodeStatus struct {
 	// ReferralName and ReferralAddr name the leader to which clients are referred. Unlike LeaderName and LeaderAddr,
 	// they are set from a new leader's first heartbeat on, before this node has stored its epoch.
 	ReferralName, ReferralAddr string
+	// CatchupStalled is set if a log lacks committed rounds and has stored nothing for a minute, although a leader is
+	// known.
+	CatchupStalled bool
 }
 
 type nodeEventKind uint8
@@ -659,6 +662,7 @@ func (n *Node) publishNodeStatus() {
 	if h := n.clientAddrsByNode[n.stateMachine.AnnouncedLeader(n.now())]; h != nil {
 		st.ReferralName, st.ReferralAddr = h.name, h.addr
 	}
+	st.CatchupStalled = n.logStates.any((*logState).isCatchupStalled)
 	st.ReopenAwaitsWrite = st.Stalled && n.reopener.awaitsWrite()
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))
 	n.leaderLeaseEnd.Store(int64(n.stateMachine.LeaseEnd()))

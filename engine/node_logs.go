@@ -28,6 +28,7 @@ type logState struct {
 	// catchupUnfinished is set from when a catch-up's progress file is saved until the catch-up completes. Meanwhile
 	// any part of the log's data may be missing.
 	catchupUnfinished bool
+	catchupStall      catchupStallDetector
 
 	// damaged is set if the log has corrupt files whose repair has not begun. repairing is set while they are being
 	// rebuilt from the leader.

@@ -56,6 +56,7 @@ var (
 	CatchupCloseFailed   = define("catchup.close_failed", "The progress file of a catch-up could not be closed. Check the disk.")
 	CatchupFinished      = define("catchup.finished", "The node finished copying segments and snapshots and resumes normal replication.")
 	CatchupInterrupted   = define("catchup.interrupted", "A catch-up was interrupted and is retried automatically. If this repeats, check the err attribute and the network.")
+	CatchupStalled       = define("catchup.stalled", "A follower lacks committed data and has stored nothing for a minute. Check its disk space, its link to the leader, and both nodes' logs.")
 	CatchupInvalidAck    = define("catchup.invalid_ack", "A follower violated the peer protocol, and its transfer was cancelled. Report this as a bug if it repeats.")
 	CatchupReadFailed    = define("catchup.read_failed", "Reading data for a peer's catch-up failed. Check this node's disk.")
 	CatchupNeedsRestart  = define("catchup.restart_required", "A former leader is too far behind and cannot catch up in its present state. Restart the node.")

@@ -216,7 +216,7 @@ func (f *follower) tryAppendFrame(pf *peerFrame) bool {
 			return true
 		default:
 			s.handleAppendError(err)
-			return false
+			return s.failure.Load() == nil && f.onRoundDeferred(pf, errors.Is(err, wal.ErrJournalFull))
 		}
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
 			s.journal.Discard()
@@ -251,6 +251,39 @@ func (f *follower) tryAppendFrame(pf *peerFrame) bool {
 	}
 	f.repl.advanceCommit()
 	return true
+}
+
+// onRoundDeferred handles a round for which there is no journal space or memory now. Only committed rounds free those,
+// and this frame may be the only one to show that the earlier rounds match and are committed. It therefore serves as a
+// probe. The result is true if the round would not be written anyway, so that the frame can be released.
+func (f *follower) onRoundDeferred(pf *peerFrame, journalFull bool) (release bool) {
+	a, log := &pf.appendFrame, f.repl.log
+	isDuplicate := pf.kind == frameAppend && log.Has(a.Point)
+	probed := a.Prev
+	if isDuplicate {
+		probed = a.Point
+	}
+	if pf.kind == frameFetched {
+		log.LearnCommit(probed, a.Commit)
+	} else if v := log.Append(a.Epoch, probed, replica.Point{}, a.Commit); v.Kind != replica.Matched {
+		f.onRoundNotAccepted(pf, v)
+		return true
+	}
+	f.repl.advanceCommit()
+	if journalFull && !isDuplicate && f.tailAwaitsRound(pf) && !f.shard.diskNearlyFull() {
+		f.shard.journal.GrowPastUncommitted()
+	}
+	return isDuplicate
+}
+
+// tailAwaitsRound reports whether the log's uncommitted rounds may stay uncommitted until a peer's round is written.
+// That is so if they are of an earlier epoch, because only later rounds can commit or replace them.
+func (f *follower) tailAwaitsRound(pf *peerFrame) bool {
+	a, last := &pf.appendFrame, f.repl.log.Last()
+	if f.repl.log.FlushedIndex() < last.Index || f.repl.log.Commit() == last.Index {
+		return false
+	}
+	return pf.kind == frameFetched || last.Epoch < a.Epoch
 }
 
 // onRoundNotAccepted handles a round that is not written, and sends the leader a rejection if the verdict needs one.

@@ -48,3 +48,6 @@ func (s *Shard) DiskHealth() (flushing time.Duration, noRoom bool) {
 	}
 	return flushing, s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil
 }
+
+// CommittedRoundCount returns how many rounds a log has committed since it was opened, including those of a catch-up.
+func (set Set) CommittedRoundCount(log int) uint64 { return set[log].stats.CommittedRoundCount.Load() }

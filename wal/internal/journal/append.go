@@ -169,8 +169,15 @@ func (j *Journal) refusedRoundNeedsFile() bool {
 	if j.largestRefusedRoundBytes == 0 {
 		return false
 	}
-	if j.freeBytesAfter(j.largestRefusedRoundBytes, slices.Concat(j.fullFiles, j.freeFiles), j.capacityBytes-j.currentFile.usableBytes()) >= j.capacityBytes/ledgerReserveDivisor {
-		j.largestRefusedRoundBytes = 0
+	reusable, reusableBytes := slices.Clone(j.freeFiles), j.freeBytes
+	for _, f := range j.fullFiles {
+		if !j.grower.pastUncommitted || f.lastRound <= j.committedRound {
+			reusable = append(reusable, f)
+			reusableBytes += f.usableBytes()
+		}
+	}
+	if j.freeBytesAfter(j.largestRefusedRoundBytes, reusable, reusableBytes) >= j.capacityBytes/ledgerReserveDivisor {
+		j.largestRefusedRoundBytes, j.grower.pastUncommitted = 0, false
 	}
 	return j.largestRefusedRoundBytes > 0
 }

@@ -168,6 +168,7 @@ type grower struct {
 	// the file.
 	freeBytesAtStart int64
 	growthHeld       bool // see HoldGrowth
+	pastUncommitted  bool // see GrowPastUncommitted
 }
 
 func (g *grower) busy() bool { return g.maker != nil && g.maker.opInFlight }
@@ -175,6 +176,10 @@ func (g *grower) busy() bool { return g.maker != nil && g.maker.opInFlight }
 // HoldGrowth stops or resumes the creation of further files, so that a nearly full disk keeps its space for segments. A
 // file is still created if a refused round could never be appended without it.
 func (j *Journal) HoldGrowth(held bool) { j.grower.growthHeld = held }
+
+// GrowPastUncommitted tells the journal that nothing more can commit until the round that it has just refused is
+// written. It then adds a file, even beyond MaxFiles, unless trimming the committed rounds makes enough space.
+func (j *Journal) GrowPastUncommitted() { j.grower.pastUncommitted = j.largestRefusedRoundBytes > 0 }
 
 // stepGrow adds a file when the space for messages runs low, or when a round was refused that trimming cannot make
 // space for.

@@ -476,6 +476,34 @@ func TestJournal_MarkIsWrittenWhenQuiet(t *testing.T) {
 	_ = j.Close(d)
 }
 
+func TestJournal_GrowsPastUncommittedRoundsOnlyOnRequest(t *testing.T) {
+	for _, c := range []struct {
+		requested, committed bool
+		wantFiles            int
+	}{{false, false, 2}, {true, true, 2}, {true, false, 3}} {
+		d, opts := simdisk.New(simdisk.Options{}), smallJournal(waltest.Pool(t))
+		opts.MaxFiles = 2
+		j, _, _ := openJournal(t, d, opts, 0)
+		w := newWriter(t, d, j)
+		for j.admitRound(format.Messages, 4000) == nil {
+			w.round(3000, testStreams[2])
+		}
+		if c.committed {
+			j.SetCommitted(j.Flushed())
+		}
+		if c.requested {
+			j.GrowPastUncommitted()
+		}
+		for j.Step(0); d.Poll() > 0; {
+			j.Step(0)
+		}
+		if j.fileCount() != c.wantFiles {
+			t.Errorf("%+v: the journal has %d files", c, j.fileCount())
+		}
+		w.close()
+	}
+}
+
 func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})

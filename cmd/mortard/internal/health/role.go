@@ -75,7 +75,11 @@ func roleReport(st *engine.NodeStatus, e engine.Health) Report {
 	case st.LeaderAddr == "":
 		return Report{State: "no leader is known"}
 	case st.Standing != replica.Voter, st.Behind:
-		return Report{State: fmt.Sprintf("catching up as a %s: follows node %s in epoch %d", st.Standing, st.LeaderName, st.Epoch)}
+		state := fmt.Sprintf("catching up as a %s: follows node %s in epoch %d", st.Standing, st.LeaderName, st.Epoch)
+		if st.CatchupStalled {
+			state += ", but makes no progress: see its log"
+		}
+		return Report{State: state}
 	}
 	state := fmt.Sprintf("follows node %s in epoch %d as a %s", st.LeaderName, st.Epoch, st.Standing)
 	return Report{Healthy: true, State: state}

@@ -30,6 +30,8 @@ func TestHealth_OnlyANodeThatCountsIsHealthy(t *testing.T) {
 			false, "catching up as a suspect: follows node 2 in epoch 7"},
 		{"follower that was away", engine.NodeStatus{Role: "follower", Epoch: 7, Behind: true, LeaderName: "2", LeaderAddr: "a:1"},
 			false, "catching up as a voter: follows node 2 in epoch 7"},
+		{"follower that is stuck", engine.NodeStatus{Role: "follower", Epoch: 7, Behind: true, CatchupStalled: true, LeaderName: "2", LeaderAddr: "a:1"},
+			false, "catching up as a voter: follows node 2 in epoch 7, but makes no progress: see its log"},
 		{"node that was suspended", engine.NodeStatus{Role: "leader", Serving: true, Frozen: true, Epoch: 7, LeaderName: "0", LeaderAddr: "a:1"},
 			false, "this node is unresponsive: the process was suspended or its disk hangs"},
 		{"follower whose disk hangs", engine.NodeStatus{Role: "follower", Epoch: 7, Stalled: true, LeaderName: "2", LeaderAddr: "a:1"},
