@@ -72,6 +72,9 @@ func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 		p.publishOne(topic, 1, seq)
 		return executed.Load() >= 20
 	})
+	if counts := e.shardStats(0).RoundsByFlushReason; counts["inline"] < 20 || counts["leader"] > 0 {
+		t.Errorf("rounds by reason: %v", counts)
+	}
 	mustClose(t, e)
 
 	e = mustOpen(t, o)

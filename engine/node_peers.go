@@ -85,21 +85,21 @@ func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.
 			payload.Release()
 		}
 	case shards[a.Log].QueuePeerRound(from, a, payload):
-		shards.RunInline(false, 0)
+		shards.RunLogInline(int(a.Log))
 	}
 }
 
 // Flushed handles a follower's report that it has flushed a log's rounds. It does not keep f.
 func (n *Node) Flushed(from replica.NodeID, f *peerwire.Flushed) {
 	if shards := n.shards(); int(f.Log) < len(shards) && shards[f.Log].QueueFollowerAck(from, f) {
-		shards.RunInline(false, 0)
+		shards.RunLogInline(int(f.Log))
 	}
 }
 
 // Reject handles a follower's refusal of an APPEND frame. It does not keep r.
 func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
 	if shards := n.shards(); int(r.Log) < len(shards) && shards[r.Log].QueueRejection(from, r) {
-		shards.RunInline(false, 0)
+		shards.RunLogInline(int(r.Log))
 	}
 }
 
@@ -107,7 +107,7 @@ func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
 func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload) {
 	if fetch, ok := f.(*peerwire.Fetch); ok {
 		if shards := n.shards(); int(fetch.Log) < len(shards) && shards[fetch.Log].QueueBulkFrame(from, f, nil) {
-			shards.RunInline(false, 0)
+			shards.RunLogInline(int(fetch.Log))
 		}
 		return
 	}

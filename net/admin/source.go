@@ -71,6 +71,8 @@ type Counter struct {
 	Path string
 	// Budget is another: the name of a memory budget.
 	Budget string
+	// Reason is another: why the broker made a choice.
+	Reason string
 }
 
 // QuorumState is the value of mortarmq_quorum_state.

@@ -35,6 +35,9 @@ type ShardStats struct {
 	Searches SearchStats
 	// Replicas is set only in a cluster. On the leader it lists all nodes, and on any other node only that node.
 	Replicas []ReplicaStats
+	// RoundsByFlushReason counts the sealed rounds. The key is "inline" if the thread that received the work also waited
+	// for its flush, and otherwise the reason why it did not.
+	RoundsByFlushReason map[string]uint64
 }
 
 // ReplicaStats is a node's progress with one log, as the leader sees it.

@@ -78,6 +78,7 @@ func (s *Shard) sealGatheringRound() {
 	}
 	s.gatheringRoundHold.onSealed()
 	s.gatheringRound.timing = s.publishTimer.onSealed(s.gatheringRound.timing)
+	s.countFlushReason()
 	s.gatheringRound.number = s.journal.Seal()
 	s.inFlightRounds.Push(s.gatheringRound)
 	s.gatheringRound = pendingRound{}
@@ -111,7 +112,7 @@ func (s *Shard) requestSpaceOrMemory(err error) {
 	}
 }
 
-// recordWriteTime reports the duration of a flushed round's write to the slow-disk, contention and latency estimators.
+// recordWriteTime reports the duration of a flushed round's write to the flush policy and the latency estimator.
 // Rounds that shared one write count as one sample.
 func (s *Shard) recordWriteTime(r *wal.Round) {
 	began, bytes := r.Submitted()
@@ -120,11 +121,7 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	}
 	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
-	s.cfg.slowDiskDetector.recordWrite(began, now)
-	if !s.inlineState.turnRunning.Load() { // inlineTurn records its own writes
-		s.cfg.contention.recordWrite(s.id, began, now, false)
-		s.inlineState.followerBacklogDetector.addShardThreadWrite(several)
-	}
+	s.flushPolicy.recordWrite(began, now, s.inlineState.turnRunning.Load(), several)
 	if s.repl != nil && s.repl.catchup() == nil {
 		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
 	}

@@ -22,7 +22,7 @@ import (
 // follower's acknowledgement also commits and delivers.
 //
 // Under heavy load the shards do not sleep, so nothing runs inline. At some lighter loads the shards sleep although
-// inline execution is slower; contention.go detects those loads.
+// inline execution is slower; flushPolicy detects those loads.
 
 const (
 	// maxInlineRequests and maxInlineBytes bound a batch that may run inline.
@@ -33,11 +33,6 @@ const (
 	// the delivery loop again. Any remaining work is left to the loops' own goroutines.
 	maxInlineTurns  = 4
 	maxInlinePasses = 3
-	// If inline writes average more than slowInlineWriteThreshold, inline execution pauses for slowWriteInlinePause.
-	// One write counts for at most maxInlineWriteSample.
-	slowInlineWriteThreshold = time.Millisecond
-	maxInlineWriteSample     = 4 * time.Millisecond
-	slowWriteInlinePause     = 200 * time.Millisecond
 )
 
 // inlineExecutor is a Device that supports turns on other threads; see the methods of ring.Ring.
@@ -62,9 +57,6 @@ type inlineTurnState struct {
 	journalStepAt         time.Duration
 	wroteSinceJournalStep bool
 	alarm                 movableAlarm
-	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
-	averageWriteTime, pausedUntil time.Duration
-	followerBacklogDetector       followerBacklogDetector
 	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
 	mustWakeCoordinator bool
 	// turnRunning is set while an inline turn runs. Other threads need not wake the shard then, because the turn's
@@ -142,7 +134,7 @@ func (s *Shard) waitForWork(next time.Duration) (err error) {
 
 // allowsInlineTurns reports whether other threads may run turns during the sleep that the shard is about to begin.
 func (s *Shard) allowsInlineTurns() bool {
-	if !s.supportsInlineTurns() || s.mustPoll() || (s.repl != nil && !s.repl.role.inSteadyState()) {
+	if !s.inlineState.supported() || s.mustPoll() || (s.repl != nil && !s.repl.role.inSteadyState()) {
 		return false
 	}
 	_, bytes := s.journal.Gathered()
@@ -164,12 +156,12 @@ func (s *Shard) sleepUntilAlarm() error {
 	}
 }
 
-func (s *Shard) supportsInlineTurns() bool { return s.inlineState.executor != nil }
+func (d *inlineTurnState) supported() bool { return d.executor != nil }
 
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
 // shard's goroutine. It returns true if the coordinator must be woken at once for what was committed.
 func (s *Shard) runInline() (urgent bool) {
-	if !s.supportsInlineTurns() {
+	if !s.inlineState.supported() {
 		s.inbox.Nudge()
 		return false
 	}
@@ -201,14 +193,14 @@ func (s *Shard) runInline() (urgent bool) {
 func (s *Shard) inlineTurn() (wake bool) {
 	l := &s.inlineState
 	now := s.cfg.Now()
-	if !l.shardAsleep || (!s.writesBehind && (now < l.pausedUntil || s.cfg.slowDiskDetector.isSlow.Load())) {
+	if !l.shardAsleep || !s.decideFlush(now, 0).allowsInlineTurn() {
 		return true
 	}
 	l.turnRunning.Store(true)
 	defer l.turnRunning.Store(false)
 	s.drainInbox()
 	s.fillRound()
-	if !s.mayWriteInline() {
+	if _, bytes := s.journal.Gathered(); !s.decideFlush(now, bytes).allowsInlineTurn() {
 		return true
 	}
 	s.journal.SetDisk(l)
@@ -219,7 +211,6 @@ func (s *Shard) inlineTurn() (wake bool) {
 	began := now
 	now = s.cfg.Now()
 	if wrote {
-		l.recordWrite(now, now-began)
 		l.scheduleJournalStep(now, s.journal.Growing())
 	}
 	next := min(l.journalStepAt, s.gatheringRoundHold.deadline(now))
@@ -234,8 +225,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 		next = min(next, s.wakeCoordAndStoreAt)
 	}
 	if wrote {
-		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
-		l.followerBacklogDetector.addInlineWrite(waited && s.repl != nil && !s.repl.leads())
+		s.flushPolicy.recordInlineTurn(began, now, s.cfg.Now(), s.repl.follower() != nil)
 	}
 	if len(l.queuedOps) > 0 {
 		l.delegatedWriteCount.Add(1)
@@ -246,19 +236,30 @@ func (s *Shard) inlineTurn() (wake bool) {
 	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !wakesLater) || s.mustPoll()
 }
 
-// mayWriteInline reports whether an inline turn may go on to write the records or rounds that it has collected. It also
-// returns true if there is nothing to write.
-func (s *Shard) mayWriteInline() bool {
-	_, bytes := s.journal.Gathered()
-	switch f := s.repl.follower(); {
-	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.role.inSteadyState()):
-		return false
+// decideFlush asks the policy about a round of the given size, and about any rounds that a peer has sent.
+func (s *Shard) decideFlush(now time.Duration, bytes int) flushReason {
+	f := s.repl.follower()
+	return s.flushPolicy.decide(flushConditions{
+		now: now, gatheredBytes: bytes, hasWrite: bytes > 0 || (f != nil && f.incomingRounds.Len() > 0),
+		leads: s.writesBehind, recovering: s.repl != nil && !s.repl.role.inSteadyState(),
+		streaming: s.coord.Streaming(),
+	})
+}
+
+// countFlushReason counts the gathering round, which is about to be sealed.
+func (s *Shard) countFlushReason() {
+	reason := flushInline
+	switch {
 	case s.writesBehind:
-		return true // the turn does not wait for the write
-	case bytes == 0 && (f == nil || f.incomingRounds.Len() == 0):
-		return true // there is nothing to write
+		reason = flushLeader
+	case !s.inlineState.turnRunning.Load():
+		_, bytes := s.journal.Gathered()
+		reason = s.decideFlush(s.cfg.Now(), bytes)
+		if reason == flushInline {
+			reason = flushShardAwake
+		}
 	}
-	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inlineState.followerBacklogDetector.inlineSuspended()
+	s.stats.RoundCountByFlushReason[reason].Add(1)
 }
 
 // scheduleJournalStep sets when the shard's goroutine must call Journal.Step after an inline write: at most
@@ -272,14 +273,6 @@ func (l *inlineTurnState) scheduleJournalStep(now time.Duration, growing bool) {
 		l.journalStepAt = now + maxWakeDelay
 	}
 	l.wroteSinceJournalStep = true
-}
-
-// recordWrite adds an inline write's duration to the average, and pauses inline execution if the average is too high.
-func (l *inlineTurnState) recordWrite(now, took time.Duration) {
-	l.averageWriteTime += (min(took, maxInlineWriteSample) - l.averageWriteTime) / 8
-	if l.averageWriteTime > slowInlineWriteThreshold {
-		l.averageWriteTime, l.pausedUntil = 0, now+slowWriteInlinePause
-	}
 }
 
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. The parameter control is true if
@@ -296,15 +289,23 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	}
 	began, before := cfg.Now(), set.roundActivity()
 	set.runInline(control)
-	// Only writes update the contention estimate, so it is ignored once writes have stopped.
-	writing := began-time.Duration(cfg.contention.lastWriteEndedNs.Load()) < 2*interval+slowFlushThreshold
-	if set.roundActivity() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
+	if set.roundActivity() == before && !set[0].flushPolicy.contendedSince(began-2*interval-slowFlushThreshold) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
 	left := unix.NsecToTimespec(int64(max(interval-(cfg.Now()-began), 0)))
 	for errors.Is(unix.Nanosleep(&left, &left), unix.EINTR) {
 		continue
+	}
+}
+
+// RunLogInline is RunInline for a peer's frame. It leaves the other logs' frames to their own readers, so that those
+// write in parallel. Other shards take a turn only if the coordinator had work, which may concern any of them.
+func (set Set) RunLogInline(log int) {
+	if s := set[log]; s.coord.Streaming() {
+		s.inbox.Nudge()
+	} else if s.runInline() {
+		set.runInline(true)
 	}
 }
 
@@ -345,9 +346,9 @@ func (set Set) roundActivity() (n uint64) {
 func (s *Shard) queueForInlineTurn(m inboxMessage, small bool) (ok, inline bool) {
 	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
 	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.
-	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.HasCommitInterval &&
+	wake := s.flushPolicy.contended() && !s.cfg.HasCommitInterval &&
 		(m.frame == nil || m.frame.kind != frameFlushed)
-	if small && s.supportsInlineTurns() && !wake {
+	if small && s.inlineState.supported() && !wake {
 		return s.inbox.Offer(m)
 	}
 	return s.inbox.Push(m), false

@@ -5,23 +5,6 @@ import (
 	"time"
 )
 
-func TestLend_OneSlowWriteDoesNotPauseInlineTurns(t *testing.T) {
-	var d inlineTurnState
-	for range 10 {
-		d.recordWrite(0, 100*time.Microsecond)
-	}
-	d.recordWrite(0, time.Minute)
-	if d.pausedUntil != 0 {
-		t.Error("the lending rests after one slow write")
-	}
-	for range 3 {
-		d.recordWrite(time.Second, 2*time.Millisecond)
-	}
-	if d.pausedUntil == 0 {
-		t.Error("it does not after several")
-	}
-}
-
 func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
 	var a movableAlarm
 	a.setDeadline(10)

@@ -59,7 +59,7 @@ func (pf *peerFrame) payloadData() []byte {
 
 // The peer transport calls the methods below. The shard takes ownership of bulk frames and of payloads. It
 // copies all other frames. If a method's result inline is true, the shard was not woken, and the caller must call
-// Set.RunInline soon.
+// Set.RunLogInline soon.
 
 // QueuePeerRound queues a round from the leader. If payload is nil, the frame is a probe, which carries only log
 // positions.

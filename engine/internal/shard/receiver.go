@@ -549,6 +549,7 @@ func (f *catchupReceiver) sealCatchupRound(p wal.LogPosition) bool {
 		s.handleAppendError(err)
 		return false
 	}
+	s.countFlushReason()
 	if s.journal.SealRound() == nil {
 		return false
 	}

@@ -89,6 +89,7 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	if f := &s.inFlightRounds; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
 		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
 	}
+	s.countFlushReason()
 	round := s.journal.SealRound()
 	if round == nil {
 		s.fail(errors.New("the journal rejected a round despite having capacity"))

@@ -115,6 +115,7 @@ type Shard struct {
 	// that runs them inline.
 	turnMu      sync.Mutex
 	inlineState inlineTurnState
+	flushPolicy flushPolicy
 
 	// repl is the shard's replication state. It is nil on a standalone broker.
 	repl *replication
@@ -178,6 +179,7 @@ func New(id int, cfg *Config) *Shard {
 		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: newQueueUsage(id, cfg.Memory, cfg.TopicName),
 	}
+	s.flushPolicy = flushPolicy{shard: id, slowDisk: &cfg.slowDiskDetector, contention: &cfg.contention}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
 	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions

@@ -12,6 +12,7 @@ import (
 type shardStats struct {
 	CommittedRoundCount, CommittedRecordCount, RoundBytes, HeldRoundCount,
 	DuplicatePublishCount, RefusedPublishCount, EvictedWindowCount atomic.Uint64
+	RoundCountByFlushReason [flushReasonCount]atomic.Uint64
 }
 
 func (st *shardStats) countCommitted(r *wal.Round) {
@@ -33,6 +34,10 @@ func (s *Shard) Stats() port.ShardStats {
 		TrashBytes: l.trashBytes.Load(),
 		Scrub:      *l.scrubStats.Load(), Keys: l.segmentStore.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
 		CommitRing: s.deviceRef.Stats(), StoreRing: l.deviceRef.Stats(),
+	}
+	st.RoundsByFlushReason = make(map[string]uint64, flushReasonCount)
+	for reason := range flushReasonCount {
+		st.RoundsByFlushReason[reason.String()] = c.RoundCountByFlushReason[reason].Load()
 	}
 	if s.repl != nil {
 		st.Replicas = s.repl.replicaStats()

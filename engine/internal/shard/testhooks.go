@@ -23,7 +23,7 @@ func (h TestHooks) UnflushedRoundCount() int { return h.shard.journal.InFlight()
 func (h TestHooks) InlineEverPaused() bool {
 	h.shard.turnMu.Lock()
 	defer h.shard.turnMu.Unlock()
-	return h.shard.inlineState.pausedUntil > 0
+	return h.shard.flushPolicy.pausedUntil > 0
 }
 
 // ClearSlowDisk clears the slow-disk state, which an overloaded machine could prolong without limit.

@@ -1,6 +1,9 @@
 package metrics
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/ring"
@@ -49,6 +52,12 @@ func Shard(shard string, s *engine.ShardStats) []admin.Counter {
 	if s.FreeBytes >= 0 {
 		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Gauge: true, Value: float64(s.FreeBytes),
 			Help: "Free bytes of the file system, including those that await removal."})
+	}
+	for _, reason := range slices.Sorted(maps.Keys(s.RoundsByFlushReason)) {
+		list = append(list, admin.Counter{
+			Name: "mortarmq_shard_rounds_written_total", Reason: reason, Value: float64(s.RoundsByFlushReason[reason]),
+			Help: "Rounds written: inline by the receiving thread, or else by the shard for this reason.",
+		})
 	}
 	list = append(list, searchCounters(s)...)
 	list = append(list, ringCounters("commit", &s.CommitRing)...)
