@@ -19,6 +19,7 @@ const (
 // replicated rounds, writeback and cold reads all use it.
 func (o *Options) newPool(shards int) *ring.Pool {
 	p := ring.NewPoolFrom(o.Heap, o.MemoryBytes)
+	p.SetTarget(o.MemoryTargetBytes)
 	if o.TinyRuns && !o.Stepped {
 		p.SetPoison(true)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -44,6 +45,9 @@ type Options struct {
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments,
 	// recent rounds that are cached for consumers, and reads from segments.
 	MemoryBytes int64
+	// MemoryTargetBytes, unless nil or 0, is the size beyond which a shard frees its unused buffers before it takes more
+	// memory. It may change while the engine runs.
+	MemoryTargetBytes *atomic.Int64
 	// Memory is the pool from which the queues of publishes borrow. If it is nil, each has its full size.
 	Memory *budget.Pool
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means

@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"sync"
@@ -35,6 +36,8 @@ const (
 type Pool struct {
 	limitBytes     int64
 	maxCachedBytes int64
+	// targetBytes may be nil; see SetTarget.
+	targetBytes *atomic.Int64
 	// heap supplies the memory of slabs. If it is nil, the memory is mapped from the kernel.
 	heap *Heap
 
@@ -84,6 +87,22 @@ func NewPoolFrom(heap *Heap, limitBytes int64) *Pool {
 // SetPoison makes the pool overwrite a slab with 0xDB when its last reference is released, which exposes any later use.
 // It is on by default in builds with the race detector or the tag poison.
 func (p *Pool) SetPoison(on bool) { p.poisonOnRelease.Store(on) }
+
+// SetTarget gives the pool a size that the caller may change at any time. Before the pool grows beyond it, it frees the
+// slabs that it keeps for reuse. A target refuses no slab, and nil or 0 means none.
+func (p *Pool) SetTarget(bytes *atomic.Int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.targetBytes = bytes
+}
+
+// evictionThreshold returns the size beyond which free slabs are unmapped to make space. The caller holds mu.
+func (p *Pool) evictionThreshold() int64 {
+	if p.targetBytes == nil {
+		return p.limitBytes
+	}
+	return min(cmp.Or(p.targetBytes.Load(), p.limitBytes), p.limitBytes)
+}
 
 // Limit returns the bound in bytes given to NewPool.
 func (p *Pool) Limit() int64 { return p.limitBytes }
@@ -137,7 +156,7 @@ func (p *Pool) getWholeSlab(class int) *Slab {
 		p.mu.Unlock()
 		return s
 	}
-	victims := p.evict(p.mappedBytes + size - p.limitBytes)
+	victims := p.evict(p.mappedBytes + size - p.evictionThreshold())
 	if p.mappedBytes+size > p.limitBytes {
 		p.mu.Unlock()
 		unmapAll(victims)

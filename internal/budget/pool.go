@@ -18,7 +18,7 @@ import (
 type Pool struct {
 	log *slog.Logger
 
-	size atomic.Int64
+	size, plannedSize atomic.Int64
 	// used counts all shares, and lastingUsed those that are not Elastic.
 	used, lastingUsed atomic.Int64
 
@@ -37,6 +37,7 @@ const (
 func NewPool(size int64, log *slog.Logger) *Pool {
 	p := &Pool{log: log}
 	p.Resize(size)
+	p.SetPlannedSize(size)
 	return p
 }
 
@@ -49,6 +50,17 @@ func (p *Pool) Size() int64 {
 		return unlimited
 	}
 	return p.size.Load()
+}
+
+// SetPlannedSize changes the result of PlannedSize.
+func (p *Pool) SetPlannedSize(size int64) { p.plannedSize.Store(min(size, unlimited)) }
+
+// PlannedSize returns the bytes that the memory limit allows the pool. Unlike Size, it changes only with that limit.
+func (p *Pool) PlannedSize() int64 {
+	if p == nil {
+		return unlimited
+	}
+	return p.plannedSize.Load()
 }
 
 // Used returns the bytes that all shares hold.

@@ -322,12 +322,12 @@ func (c *conn) updateOutboundTotal(minChange int) {
 // normally prevents.
 func (s *Server) exceedsFreeOutboundBytes(copied int) bool {
 	total := s.outboundBytes.Load()
-	return int64(copied) > s.opts.OutboundBytes-total || total > s.outboundCeiling
+	return int64(copied) > s.opts.OutboundBytes-total || total > s.outboundCeiling()
 }
 
 // copyableBytes returns how much more borrowed output may be copied. It stays well short of closing any connection.
 func (s *Server) copyableBytes() int {
-	return int(min(s.outboundCeiling, s.opts.OutboundBytes)/4*3 - s.outboundBytes.Load())
+	return int(min(s.outboundCeiling(), s.opts.OutboundBytes)/4*3 - s.outboundBytes.Load())
 }
 
 // Push implements coord.Client.

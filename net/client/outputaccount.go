@@ -23,7 +23,11 @@ const (
 func (s *Server) openOutputBudget() {
 	s.outputBudget = budget.New(s.opts.Memory, "client_output", budget.Elastic,
 		budget.Limits{Shared: s.opts.OutboundBytes, Small: minConnOutboundBytes})
-	s.outboundCeiling = max(s.opts.Memory.Size()/2*3, minOutboundCeilingBytes)
+}
+
+// outboundCeiling returns the most that the copies in all queues may take.
+func (s *Server) outboundCeiling() int64 {
+	return max(s.opts.Memory.PlannedSize()/2*3, minOutboundCeilingBytes)
 }
 
 // outputAccount is a connection's part of the budget for unsent output. It slows deliveries down as that budget fills,

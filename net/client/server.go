@@ -32,7 +32,6 @@ type Server struct {
 	pubBackpressureFrame []byte // the ERR 0x4001 for a PUB, encoded once
 	framePool            framePool
 	outputBudget         *budget.Budget
-	outboundCeiling      int64 // the most that the copies in all queues may take
 
 	access                *access.Controller
 	topics                TopicResolver // the handler, if it is one

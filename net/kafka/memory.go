@@ -60,7 +60,7 @@ const (
 
 type memoryBudgets struct {
 	budgets       [budgetKindCount]*budget.Budget
-	decompression decompressionSlots
+	decompression *decompressionSlots
 	// borrowedReadCount is the number of the engine's read buffers that Fetch responses currently hold.
 	borrowedReadCount atomic.Int32
 }

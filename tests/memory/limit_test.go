@@ -32,6 +32,39 @@ func crowdInCgroups(t *testing.T, nodes, consumers, producers int) {
 	}
 }
 
+// changeLimit changes the limit of a running broker's cgroup, and waits until the broker plans for wantPlanned.
+func (s *scene) changeLimit(group cgroup, limit, wantPlanned int64) {
+	group.setLimit(s.t, limit)
+	await.Equal(s.t, "the broker's limit", wantPlanned, func() int64 { return s.report(0).LimitBytes })
+}
+
+func TestCgroup_TheBrokerFollowsAChangedLimit(t *testing.T) {
+	t.Parallel()
+	group := newCgroup(t, 2048*mib)
+	s := newScene(t, startIn(t, everyListener(1, site.Config{}), group))
+	s.changeLimit(group, 512*mib, 480*mib)
+	if m := s.report(0); m.BudgetsLimitBytes > 133*mib || !strings.Contains(m.Warning, "restart the broker") {
+		t.Errorf("in 512 MiB: %+v", m)
+	}
+	s.passMessage(listeners[0], "largest", listeners[0].maxValue)
+	s.changeLimit(group, 4096*mib, 3840*mib)
+	if m := s.report(0); m.BudgetsLimitBytes < 1024*mib || m.Warning != "" {
+		t.Errorf("in 4 GiB: %+v", m)
+	}
+}
+
+func TestSoakCgroup_CrowdsKillNoBrokerWhoseLimitWasLowered(t *testing.T) {
+	testsize.Soak(t)
+	group := newCgroup(t, 2048*mib)
+	s := newScene(t, startIn(t, everyListener(1, site.Config{}), group))
+	s.changeLimit(group, 512*mib, 480*mib)
+	s.runCrowds(8, 40)
+	check(t, s.Crashed())
+	usage, err := s.Broker().Usage()
+	check(t, err)
+	t.Logf("the peak is %d MiB", usage.PeakRSS>>20)
+}
+
 func TestSoakLimit_HoldsWithLargeCrowds(t *testing.T) {
 	testsize.Soak(t)
 	for _, limit := range []int64{512 * mib, 1024 * mib, 4096 * mib} {

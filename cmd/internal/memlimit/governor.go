@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -35,6 +36,8 @@ const (
 type Governor struct {
 	// Pool is the memory that the budgets share.
 	Pool *budget.Pool
+	// ShardTargetBytes is the size that each shard should have since the limit changed, or 0.
+	ShardTargetBytes atomic.Int64
 
 	log          *slog.Logger
 	setSoftLimit func(int64) int64 // nil if GOMEMLIMIT is set
@@ -49,14 +52,14 @@ type Governor struct {
 
 // Govern applies a plan until ctx ends. It does not override GOMEMLIMIT or GOGC.
 func Govern(ctx context.Context, plan Plan, log *slog.Logger) *Governor {
-	g := &Governor{Pool: budget.NewPool(plan.ClientBytes, log), log: log}
+	g := &Governor{Pool: budget.NewPool(plan.ClientBytes, log), log: log, plan: plan}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		g.setSoftLimit = debug.SetMemoryLimit
 	}
 	if os.Getenv("GOGC") == "" {
 		g.setGCPercent = debug.SetGCPercent
 	}
-	g.SetPlan(plan)
+	g.adjust(LiveBytes())
 	g.awaitCollection(ctx)
 	return g
 }
@@ -68,12 +71,15 @@ func (g *Governor) Plan() Plan {
 	return g.plan
 }
 
-// SetPlan replaces the plan.
-func (g *Governor) SetPlan(plan Plan) {
+// ChangePlan replaces the plan with what change makes of it, and returns that.
+func (g *Governor) ChangePlan(change func(Plan) Plan) Plan {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.plan = plan
+	g.plan = change(g.plan)
+	g.ShardTargetBytes.Store(g.plan.shardTargetBytes)
+	g.Pool.SetPlannedSize(g.plan.ClientBytes)
 	g.adjust(LiveBytes())
+	return g.plan
 }
 
 // awaitCollection runs adjust after each collection. It uses no timer, so an idle broker is not woken.

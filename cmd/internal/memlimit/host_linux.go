@@ -12,7 +12,8 @@ import (
 
 // ReadHost returns the memory that this process may use.
 func ReadHost() Host {
-	h := Host{Installed: math.MaxInt64, Cgroup: cgroup.MemoryLimit(os.DirFS("/"))}
+	h := Host{Installed: math.MaxInt64}
+	h.Cgroup, _ = cgroup.MemoryLimit(os.DirFS("/")) // the files that could be read are the best guess
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
 		h.Installed = int64(info.Totalram) * int64(info.Unit)

@@ -57,6 +57,9 @@ type Plan struct {
 	// HeapBytes is Go's soft limit, unless GOMEMLIMIT is set. ClientBytes is the part that the budgets share.
 	HeapBytes, ClientBytes int64
 
+	// shardTargetBytes is what ShardBytes would be after a restart, or 0 if the limit has never changed.
+	shardTargetBytes int64
+
 	host     Host
 	settings Settings
 }
@@ -94,6 +97,14 @@ func (p Plan) WithShards(shards int) Plan {
 		p.ClientBytes = tinyClientBytes
 	}
 	return p
+}
+
+// withCgroupLimit returns the plan for another limit of the cgroup. Running shards cannot change their size.
+func (p Plan) withCgroupLimit(limit int64) Plan {
+	next := New(Host{Installed: p.host.Installed, Cgroup: limit}, p.settings, p.Shards)
+	next.shardTargetBytes = next.ShardBytes
+	next.ShardBytes = p.ShardBytes
+	return next.WithShards(p.Shards)
 }
 
 func (p Plan) offHeapBytes() int64 { return overheadBytes + int64(p.Shards)*p.ShardBytes }
@@ -145,7 +156,7 @@ func (p Plan) remedyForSmallLimit(needed int64) string {
 	case p.settings.TailBytes > 0:
 		return remedy + ", or remove the setting tail_bytes"
 	default:
-		return remedy + ", or restart the broker, which now knows its number of shards"
+		return remedy + ", or restart the broker, which then makes its shards smaller"
 	}
 }
 

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"log/slog"
+	"os"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -30,6 +31,7 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 		sessions = budget.Priority
 	}
 	m.gateways = gateway.NewMemory(m.Pool, sessions)
+	go m.FollowCgroup(ctx, os.DirFS("/"), m.logPlan)
 	return m
 }
 
@@ -37,6 +39,7 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 func (m *memory) engineOptions(c *config.Config) engine.Options {
 	o := c.EngineOptions(m.log)
 	o.Memory = m.Pool
+	o.MemoryTargetBytes = &m.ShardTargetBytes
 	return o
 }
 
@@ -50,8 +53,10 @@ func (m *memory) peerSendBytes() int64 { return min(m.Plan().ShardBytes/16, 64<<
 
 // fitShards corrects the plan for the real number of shards, and logs it.
 func (m *memory) fitShards(shards int) {
-	p := m.Plan().WithShards(shards)
-	m.SetPlan(p)
+	m.logPlan(m.ChangePlan(func(p memlimit.Plan) memlimit.Plan { return p.WithShards(shards) }))
+}
+
+func (m *memory) logPlan(p memlimit.Plan) {
 	m.log.Info("memory assigned", logevent.MemoryAssigned.Attr(), "limit_bytes", p.Limit, "source", p.Source,
 		"shard_limit_bytes", p.ShardBytes, "heap_limit_bytes", p.HeapBytes, "budgets_limit_bytes", p.ClientBytes)
 	if problem, remedy := p.Warning(); problem != "" {
