@@ -25,10 +25,10 @@ func frameSizeClass(n int) (class int) {
 }
 
 const (
-	// Publishes of up to maxModerateFrameBytes may grow into a further 1/moderateFrameDivisor of the budget, so that
-	// they do not wait behind larger ones.
+	// Publishes of up to maxModerateFrameBytes may also use 1/moderateFrameDivisor of the reserve for small frames, so
+	// that they do not wait behind larger ones.
 	maxModerateFrameBytes = 2 << 20
-	moderateFrameDivisor  = 8
+	moderateFrameDivisor  = 4
 	// Waiting connections may together have unparsed input of 1/waitingInputDivisor of the memory pool, and at least
 	// minWaitingInputBytes.
 	waitingInputDivisor  = 4
@@ -112,12 +112,12 @@ func (p *framePool) chargeFrame(c *conn, n int) (_ frameCharge, ok bool) {
 func (p *framePool) chargePublish(c *conn, bytes int64) (_ frameCharge, ok bool) {
 	share, frameLen := p.partialFrameBudget, c.partialFrame.frameLen
 	limit, reserved := share.Limit(), p.reservedBytes.Load()
-	growthLimit := limit / 2
-	if frameLen <= maxModerateFrameBytes {
-		growthLimit += limit / moderateFrameDivisor
-	}
-	if share.TryAddWithin(bytes, min(reserved+growthLimit, share.Max())) {
+	if share.TryAddWithin(bytes, min(reserved+limit/2, share.Max())) {
 		return frameCharge{budget: share, bytes: bytes}, true
+	}
+	small := p.smallFrameBudget
+	if frameLen <= maxModerateFrameBytes && small.TryAddWithin(bytes, small.Limit()/moderateFrameDivisor) {
+		return frameCharge{budget: small, bytes: bytes}, true
 	}
 	if !p.reservationQueue.isNext(c) {
 		return frameCharge{budget: share}, false

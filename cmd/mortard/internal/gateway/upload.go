@@ -1,12 +1,13 @@
 package gateway
 
-import "github.com/mortarmq/mortarmq/internal/budget"
-
 const (
 	maxUploadBytes = 128 << 20
 	// Requests above maxModerateBytes leave 1/moderateDivisor of the budget for uploads to smaller ones.
 	maxModerateBytes = 2 << 20
 	moderateDivisor  = 4
+	// While requests wait for Memory.Requests, uploads get 1/contendedDivisor of their budget. More of them would only
+	// join that queue, and take memory from the publishes that drain it.
+	contendedDivisor = 8
 	// While memory is scarce, requests that have not arrived may hold 1/reserveAheadDivisor of Memory.Requests.
 	reserveAheadDivisor = 8
 )
@@ -16,12 +17,12 @@ const (
 // When the request is complete, or there is no memory for its next piece, the caller waits for its whole cost in
 // Memory.Requests and then releases the upload. Nothing waits for an upload's memory, so that cannot deadlock.
 type Upload struct {
-	share           *budget.Share
+	memory          *Memory
 	length, charged int
 }
 
 // NewUpload begins a request of at most length bytes.
-func (m *Memory) NewUpload(length int) Upload { return Upload{share: m.uploads, length: length} }
+func (m *Memory) NewUpload(length int) Upload { return Upload{memory: m, length: length} }
 
 // NextPiece charges the next piece and returns its size, which doubles what has arrived. It returns 0 at the end of the
 // request, if there is no memory, and for a request that is small enough for the reserve of Memory.Requests.
@@ -29,12 +30,14 @@ func (u *Upload) NextPiece() int {
 	if u.length <= SmallMessageBytes {
 		return 0
 	}
-	limit := u.share.Limit()
-	if u.length > maxModerateBytes {
+	limit := u.memory.uploads.Limit()
+	if u.memory.Requests.contended(0) {
+		limit /= contendedDivisor
+	} else if u.length > maxModerateBytes {
 		limit -= limit / moderateDivisor
 	}
 	n := min(max(u.charged, SmallMessageBytes), u.length-u.charged)
-	if !u.share.TryAddWithin(int64(n), limit) {
+	if !u.memory.uploads.TryAddWithin(int64(n), limit) {
 		return 0
 	}
 	u.charged += n
@@ -44,7 +47,7 @@ func (u *Upload) NextPiece() int {
 // Release returns the memory of all pieces.
 func (u *Upload) Release() {
 	if u.charged > 0 {
-		u.share.Add(-int64(u.charged))
+		u.memory.uploads.Add(-int64(u.charged))
 		u.charged = 0
 	}
 }
