@@ -278,7 +278,7 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 		m = r.next()
 	}
 
-	f.free.Store(defaultSpaceReserveBytes/2 - 1)
+	f.free.Store(64 << 10)
 	await.True(t, "the disk is full", func() bool {
 		shard.Hooks(e.shards[0]).RequestSweep()
 		return e.shards.MinFreeDiskBytes() < -defaultSpaceReserveBytes/2
@@ -290,12 +290,12 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 	if _, err := r.c.answer(t, r.post(ack.AppendFrame(nil))); err != nil {
 		t.Fatal(err)
 	}
-	await.True(t, "the second half of the reserve is refused", func() bool {
+	await.True(t, "a pass that would take much of what is left is refused", func() bool {
 		s := compactionNumbers(t, e, "t")
 		return s.Survivors == 0 && strings.Contains(s.Stall.Reason, "nearly full")
 	})
 
-	f.free.Store(defaultSpaceReserveBytes - 1)
+	f.free.Store(19 << 20)
 	k.awaitSurvivors(keys)
 	await.True(t, "the space is freed", func() bool {
 		shard.Hooks(e.shards[0]).RequestSweep()

@@ -68,6 +68,21 @@ func (c *trio) awaitFullDisks(id replica.NodeID, full ...replica.NodeID) {
 	})
 }
 
+// awaitAllDisksFull waits until the leader knows that every node has a full disk. It wakes the idle stores, which do not
+// measure a disk that had ample space.
+func (c *trio) awaitAllDisksFull(leader replica.NodeID) {
+	c.t.Helper()
+	c.eventually("all disks are full", func() bool {
+		for _, n := range c.nodes {
+			for _, s := range n.shards() {
+				shard.Hooks(s).RequestSweep()
+			}
+		}
+		st := c.nodes[leader].Status()
+		return len(st.FullDisks.List()) == len(c.nodes)
+	})
+}
+
 func TestNode_FollowerKeepsItsSpaceReserve(t *testing.T) {
 	t.Parallel()
 	c, f := newSmallReserveTrio(t)

@@ -47,8 +47,6 @@ type survivor struct {
 	lacksParcelTopic map[uint16]bool
 	// stored are the messages that its files have after it has served.
 	stored holdings
-	// onlyInLostJournal are the messages whose parcel was in the lost journal, and in no segment.
-	onlyInLostJournal holdings
 }
 
 // continueAlone tries a node by itself, after removing the journal of a shard unless that is noJournalLost.
@@ -70,7 +68,6 @@ func (s *scenario) continueAlone(h *host, shard int) {
 		}
 		if shard != noJournalLost {
 			v.h.victim = true
-			v.onlyInLostJournal = v.parcelsOnlyInJournal(shard)
 			v.h.loseJournal(shard)
 		}
 		v.takeStock()
@@ -124,23 +121,6 @@ func (v *survivor) inSegments(d *simdisk.Disk) holdings {
 	return found
 }
 
-// parcelsOnlyInJournal returns the messages of which a shard's journal has a parcel, and no segment has anything.
-func (v *survivor) parcelsOnlyInJournal(shard int) holdings {
-	found, d := holdings{}, v.h.disk.WorstWith(inTrash)
-	journal := path.Join(shardDir(shard), "journal") + "/"
-	for _, p := range d.Paths() {
-		if ext := path.Ext(p); strings.HasPrefix(p, journal) && (ext == ".mmj" || ext == ".mmr") {
-			v.h.deletions.read(d, p, func(m place, copied bool) { found[m] = found[m] || copied })
-		}
-	}
-	for _, p := range d.Paths() {
-		if isSegment(p) {
-			v.h.deletions.read(d, p, func(m place, _ bool) { delete(found, m) })
-		}
-	}
-	return found
-}
-
 // mentions reports whether a name occurs anywhere in the metadata or its journal.
 func mentions(d *simdisk.Disk, name string) bool {
 	for _, p := range slices.Backward(d.Paths()) { // the metadata's files are smaller
@@ -174,7 +154,7 @@ func (v *survivor) start() bool {
 
 func (v *survivor) missing() holdings {
 	return v.s.missing(v.had, func(m place) bool {
-		return v.served[m] || v.stranded(m) || v.lostWithJournal(m) ||
+		return v.served[m] || v.stranded(m) ||
 			(v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m)))
 	})
 }
@@ -183,12 +163,6 @@ func (v *survivor) missing() holdings {
 // The node cannot serve it then. It must report the loss, and still have the message in a kept segment.
 func (v *survivor) stranded(m place) bool {
 	return v.lacksParcelTopic[m.topic] && v.stored[m] && v.reported(m)
-}
-
-// lostWithJournal reports whether a message's segment was removed to free a full disk, and the journal that still had
-// the only parcel was then lost. The store cannot wait for a parcel's writeback when that waits for space.
-func (v *survivor) lostWithJournal(m place) bool {
-	return v.onlyInLostJournal[m] && v.h.deletions.freedForSpace[m]
 }
 
 // reported reports whether the node lists a message as lost. It must still not delete it.

@@ -33,7 +33,6 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 		h.full(0)
 		b.guard(h)
 		h.deletions.destroyed, h.deletions.replaced = maps.Clone(from.deletions.destroyed), maps.Clone(from.deletions.replaced)
-		h.deletions.freedForSpace = maps.Clone(from.deletions.freedForSpace)
 		w.hosts = append(w.hosts, h)
 	}
 	w.net = newNetwork(w)

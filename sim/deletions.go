@@ -28,17 +28,13 @@ type deletionCheck struct {
 	replaced holdings
 	// destroyed are the messages of which a fault has damaged a copy. The node may be unaware, so they count as kept.
 	destroyed holdings
-	// freedForSpace are the replaced messages that were removed while writebackWaits, for lack of disk space.
-	freedForSpace  holdings
-	writebackWaits bool
-	buf            []byte
+	buf       []byte
 }
 
 // guard starts the check of a node, or starts it over for a new disk.
 func (s *scenario) guard(h *host) {
 	h.deletions = &deletionCheck{
 		s: s, h: h, open: holdings{}, from: map[place]string{}, replaced: holdings{}, destroyed: holdings{},
-		freedForSpace: holdings{},
 	}
 }
 
@@ -68,7 +64,7 @@ func (c *deletionCheck) before(op *ring.Op) {
 			if c.s.needed(m) {
 				c.open[m], c.from[m], c.due = true, p, true
 				if !copied && c.s.fades(m.topic) {
-					c.replaced[m], c.freedForSpace[m] = true, c.writebackWaits
+					c.replaced[m] = true
 				}
 			}
 		})

@@ -180,23 +180,3 @@ func TestContinueAlone_ExcusesAStrandedMessageOnlyIfItIsReportedAndKept(t *testi
 		}
 	}
 }
-
-func TestContinueAlone_ExcusesALostParcelOnlyIfAFullDiskForcedTheRemoval(t *testing.T) {
-	const topic = 3
-	m := place{topic, 0, 6}
-	for fault, plant := range map[string]func(*survivor){
-		"":                                    func(*survivor) {},
-		"the disk had space at the removal":   func(v *survivor) { v.h.deletions.freedForSpace[m] = false },
-		"the parcel was in a segment":         func(v *survivor) { clear(v.onlyInLostJournal) },
-		"another message was freed for space": func(v *survivor) { v.h.deletions.freedForSpace = holdings{{topic, 0, 7}: true} },
-	} {
-		s := &scenario{w: &world{}, created: map[uint16]string{topic: compactedTopic}}
-		s.compacted.s, s.compacted.topic = s, topic
-		h := &host{victim: true, deletions: &deletionCheck{freedForSpace: holdings{m: true}}}
-		v := &survivor{s: s, h: h, had: holdings{m: true}, onlyInLostJournal: holdings{m: true}}
-		plant(v)
-		if missing := v.missing()[m]; missing != (fault != "") {
-			t.Errorf("with the fault %q, the message counts as missing: %t", fault, missing)
-		}
-	}
-}

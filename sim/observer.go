@@ -159,8 +159,6 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letters--
 		case logevent.JournalRecycled:
 			h.deletions.due = true
-		case logevent.WritebackDiskFull, logevent.WritebackResumed, logevent.JournalRecovered:
-			h.deletions.writebackWaits = id == logevent.WritebackDiskFull
 		case logevent.LevelFinalized:
 			h.w.checkLevelPersisted()
 		case logevent.NodeDiskFailed:

@@ -109,7 +109,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		75000522: "the same for the timer store, where retention must not end the loss",
 		8201717:  "a node that resumes from a pause must take no clock step from a report that waited for it",
 		85001751: "a burst of reports after a pause must not let a wrong clock pass as agreeing",
-		86018896: "the check expects parcels to outlive their journal although a full disk has stopped writeback",
+		86018896: "segments must stay while a full disk leaves their parcels only in the journal",
 		90200724: "a purge between two parcels that are being merged must not lower the reported first sequence",
 		90209866: "a full follower that continues alone must report the parcels that it removed on the leader's word",
 		90211757: "a node that continues alone must not advance a partition into a pending batch",

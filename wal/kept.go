@@ -143,10 +143,13 @@ func (k *keptSegments) isBeforeTrimPoint(f *keptFile) bool {
 
 // isReplaced reports whether each sequence from first to last is trimmed, or checkpointed in an intact partition.
 func (k *keptSegments) isReplaced(id StreamID, first, last Sequence) bool {
-	if first = max(first, k.s.trims.trimPoints[id]); first > last {
+	st, trimmedBefore := k.s.streams.get(id), k.s.trims.trimPoints[id]
+	if st != nil {
+		trimmedBefore = st.copies.limitTrim(first, trimmedBefore)
+	}
+	if first = max(first, trimmedBefore); first > last {
 		return true
 	}
-	st := k.s.streams.get(id)
 	return st != nil && st.quarantineErr == nil && !st.resetting && st.first <= first && last < st.durableCheckpoint.Next
 }
 

@@ -120,6 +120,7 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	if !st.needsFirstSequenceRow && !tr.firstSequenceRowFits() {
 		return
 	}
+	first = st.copies.limitTrim(st.segs[0].base, first)
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
 		tr.setFirst(st, oldest) // the first sequence was lost with the checkpoint table
 	}
@@ -134,8 +135,9 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	if first < st.nextAddedSequence || len(st.segs) != 1 {
 		return
 	}
-	// A table in progress may still have a row for the last segment.
-	if s.sweep.phase != sweepIdle || s.table.writingInterim || !st.fullyCheckpointed() {
+	// A table in progress may still have a row for the last segment. A sweep in an earlier phase is no obstacle, and
+	// may itself be waiting for this segment's space.
+	if s.sweep.phase == sweepTable || s.table.writingInterim || !st.fullyCheckpointed() {
 		tr.hasBlockedTrims = true
 		return
 	}

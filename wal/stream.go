@@ -109,6 +109,8 @@ type stream struct {
 	// needsFirstSequenceRow is set if the checkpoint table must record first. Recovery could not derive it otherwise,
 	// or would mistake files from before a reset for current ones.
 	needsFirstSequenceRow bool
+	// copies is nil unless records were copied before a trim; see Store.KeepUntilFlushed.
+	copies *copiedRecords
 	// rollPending says that the next record begins a new file.
 	rollPending bool
 	// resetting is set while Store.Reset discards added records. lastSkippedRound is the newest round that had any.

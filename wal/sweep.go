@@ -50,6 +50,11 @@ type sealedRow struct {
 	checkpoint format.Checkpoint
 }
 
+// isTrimmed reports whether a trim has detached the row's segment since the row was taken.
+func (r sealedRow) isTrimmed() bool {
+	return r.st.id.Kind == Messages && r.checkpoint.Base < r.st.first && r.checkpoint.Next <= r.st.first
+}
+
 // hasUnsweptData reports whether the checkpoint lags the added rounds or, while checkpoints are held, any file is
 // dirty.
 func (w *sweep) hasUnsweptData() bool {
@@ -168,6 +173,8 @@ func (w *sweep) step() {
 			if s.table.writingInterim {
 				return
 			}
+			s.trims.onCopiesFlushed(w.upTo.Round)
+			w.rows = slices.DeleteFunc(w.rows, sealedRow.isTrimmed)
 			w.phase = sweepTable
 			s.table.write()
 			return

@@ -1,6 +1,8 @@
 package coord
 
 import (
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/trim"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/invariant"
@@ -33,6 +35,7 @@ func (d segmentDeletion) deleteForCommittedTrim(s trim.State) {
 		d.failInvariant("coord.trim_spares_salvage", s)
 	}
 	d.assertDeletableBefore(d.firstKept, s)
+	d.keepUntilParcelsFlushed(s, s.FirstToKeepWithoutParcels())
 	l.store.Trim(d.topic.ID, d.partition, d.firstKept)
 }
 
@@ -41,13 +44,35 @@ func (d segmentDeletion) deleteForCommittedTrim(s trim.State) {
 // unless its own journals allow deleting those earlier messages.
 func (d segmentDeletion) deleteOnLeaderReport(from wal.Sequence) {
 	l := d.trims
+	s, discardedBefore := l.stateCorrectedForLosses(d.topic, d.partition), d.firstKept
 	if from > 1 {
-		d.assertDeletableBefore(from, l.stateCorrectedForLosses(d.topic, d.partition))
+		d.assertDeletableBefore(from, s)
+		discardedBefore = s.FirstToKeepWithoutParcels()
 	}
 	if !l.nodeStatus.isFollower {
 		d.failInvariant("coord.only_follower_trims_early", from)
 	}
+	d.keepUntilParcelsFlushed(s, discardedBefore)
 	l.store.Trim(d.topic.ID, d.partition, d.firstKept)
+}
+
+// keepUntilParcelsFlushed makes the store postpone the deletion of copied messages while only the journal has their
+// parcels. If that journal were lost, nothing would show that the messages ever existed. The messages before
+// discardedBefore need no parcels.
+//
+// A hidden topic is exempt, because a purge must free its space on a full disk. If a moved parcel is lost, its earlier
+// row remains, so lossReport finds it.
+func (d segmentDeletion) keepUntilParcelsFlushed(s trim.State, discardedBefore wal.Sequence) {
+	l := d.trims
+	keeper, ok := l.store.(port.CopyKeeper)
+	if !ok || delivery.IsHiddenTopic(d.topic.Name) || (!s.HasPlan() && s.ReleasedBefore == 0) {
+		return
+	}
+	copiedBefore := l.firstToKeep(d.topic, d.partition, s)
+	if !d.topic.Settings.Compacted() {
+		copiedBefore = min(copiedBefore, l.loopPauser.ensurePaused().DelayedCopiesEnd(d.topic.ID, d.partition))
+	}
+	keeper.KeepUntilFlushed(d.topic.ID, d.partition, discardedBefore, copiedBefore)
 }
 
 // deleteParcelsOnLeaderReport is deleteOnLeaderReport for a hidden topic, whose records are parcels. It checks that

@@ -118,6 +118,7 @@ func (p *purger) commitPurge(d *declareRequest, t *metadata.Topic, err error) {
 					err.Error(), protocol.CodeMetadataReadOnly))
 				return
 			}
+			p.retention.trimWriter.onParcelsPurged(t)
 			p.retention.trimWriter.commitRemoval(t, parts, done)
 		})
 	})

@@ -116,6 +116,19 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 	})
 }
 
+// onParcelsPurged lets the store delete the trimmed segments that were waiting for the purged parcels to be flushed.
+func (w *trimWriter) onParcelsPurged(t *metadata.Topic) {
+	if w.checkCanPropose(t) != nil {
+		return
+	}
+	l := w.localTrims
+	for i := range t.Partitions {
+		if s := l.stateCorrectedForLosses(t, i); s.HasPlan() && l.topicIDs.journalHasSameIncarnation(t.ID, i) {
+			l.removeSegments(t, i, s)
+		}
+	}
+}
+
 // recordLogStarts commits the log start of each partition of a topic whose compaction has just been turned on. Until
 // now the log started where the segments do. Compaction trims segments without moving the log start, so that has to be
 // stored separately.

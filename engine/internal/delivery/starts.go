@@ -80,18 +80,26 @@ func (s *Service) LostParcels(journal int) []compact.ParcelRow {
 	return slices.AppendSeq(s.MissingParcels(journal), compact.LostParcelRows(&s.loops[journal].tableWriter))
 }
 
-// TrimmedParcels returns the rows of a journal's compaction parcels whose records have been trimmed.
+// TrimmedParcels returns the rows of a journal's parcels whose records have been trimmed.
 func (s *Service) TrimmedParcels(journal int) (trimmed []compact.ParcelRow) {
-	p := s.loops[journal].hiddenPartition(compact.ParcelTopic)
-	if p == nil || p.quarantined {
-		return nil
-	}
-	for row := range s.ParcelRows(journal, compact.ParcelTopic) {
-		if row.RecordSeq < p.First {
-			trimmed = append(trimmed, row)
+	for _, hidden := range []string{compact.ParcelTopic, TimerTopic} {
+		p := s.loops[journal].hiddenPartition(hidden)
+		if p == nil || p.quarantined {
+			continue
+		}
+		for row := range s.ParcelRows(journal, hidden) {
+			if row.RecordSeq < p.First {
+				trimmed = append(trimmed, row)
+			}
 		}
 	}
 	return trimmed
+}
+
+// DelayedCopiesEnd returns the sequence after a partition's last message in the timer store, or 0. It also works on a
+// follower.
+func (s *Service) DelayedCopiesEnd(topic, partition uint16) wal.Sequence {
+	return s.loopOf(topic, partition).timerStore.CopiesEnd(topic, partition)
 }
 
 // hiddenPartition returns the journal's partition of a hidden topic, or nil. The loops must be paused.

@@ -53,3 +53,9 @@ func (unlimitedDisks) FreeSpace(int) DiskSpace {
 }
 func (unlimitedDisks) IOBudgets(int) *throttle.Device                 { return &throttle.Device{} }
 func (unlimitedDisks) DamagedBeforeSequence(int, uint16) wal.Sequence { return 0 }
+
+// CopyKeeper is an optional interface of a Store that keeps segments until the parcels that replace them have reached
+// their own files; see wal.Store.KeepUntilFlushed.
+type CopyKeeper interface {
+	KeepUntilFlushed(topic, partition uint16, from, to wal.Sequence)
+}

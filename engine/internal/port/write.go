@@ -20,7 +20,7 @@ type Write struct {
 	// small and have no messages.
 	AllowOnFullDisk bool
 	// ReclaimsSpace marks a write by a task that frees more disk space than it uses, such as compaction. Such a write
-	// may use half of the disk's reserve.
+	// may use the disk's reserve, up to DiskSpace.BytesForReclaiming.
 	ReclaimsSpace bool
 	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why
 	// none of it was stored.

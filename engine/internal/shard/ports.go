@@ -88,6 +88,17 @@ func (x *storePort) Trim(topic, partition uint16, first wal.Sequence) {
 	s.storeLoop.post(func() { s.storeLoop.trim(id, inc, first) })
 }
 
+// KeepUntilFlushed implements port.CopyKeeper.
+func (x *storePort) KeepUntilFlushed(topic, partition uint16, from, to wal.Sequence) {
+	s := x.shards[x.shardOfPartition(topic, partition)]
+	inc := s.coord.Incarnation(topic)
+	s.storeLoop.post(func() {
+		if inc == s.storeLoop.incarnations.Of(topic) {
+			s.storeLoop.segmentStore.KeepUntilFlushed(partitionStream(topic, partition), from, to)
+		}
+	})
+}
+
 func (x *storePort) DropTopic(topic uint16) {
 	for journal, s := range x.shards {
 		x.DropIncarnation(journal, topic, s.coord.Incarnation(topic))

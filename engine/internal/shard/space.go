@@ -69,11 +69,23 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 	return nil
 }
 
-// fitsInReserve reports whether a write that will later free space may use the disk's reserve. The write must leave
-// half of the reserve free. It also returns false while writeback lags, so that the write is refused: if it waited in
-// the queue, it would block the writes behind it that are allowed on a full disk.
+// smallReclaimDivisor limits a write that frees space to this fraction of what is left of the reserve's second half.
+const smallReclaimDivisor = 16
+
+// bytesForReclaiming returns the size limit of a write that will later free space, given the free bytes for messages.
+// Such writes may use half of the reserve. Beyond that only small ones are allowed, so that a few messages which must
+// be copied cannot keep the disk full.
+func (s *Shard) bytesForReclaiming(forMessages int64) int64 {
+	half := s.cfg.DiskReserveBytes / 2
+	unused := s.storeLoop.freeBytes.Load() - s.storeLoop.pendingWritebackBytes.Load()
+	return max(min(forMessages, port.AssumedFreeBytes)+half, min(unused, half)/smallReclaimDivisor)
+}
+
+// fitsInReserve reports whether a write that will later free space may use the disk's reserve. It returns false while
+// writeback lags, so that the write is refused: if it waited in the queue, it would block the writes behind it that are
+// allowed on a full disk.
 func (s *Shard) fitsInReserve(w *port.Write) bool {
-	return s.freeDiskBytes() >= int64(w.Size())-s.cfg.DiskReserveBytes/2 &&
+	return int64(w.Size()) <= s.bytesForReclaiming(s.freeDiskBytes()) &&
 		s.storeLoop.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 
@@ -86,11 +98,11 @@ func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
 	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
 		return port.DiskSpace{
 			BytesForMessages:   min(room, -1),
-			BytesForReclaiming: min(room+half, half/int64(len(j.shards))),
+			BytesForReclaiming: min(s.bytesForReclaiming(room), half/int64(len(j.shards))),
 			PeersFull:          true,
 		}
 	}
-	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: room + half}
+	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: s.bytesForReclaiming(room)}
 }
 
 // IOBudgets implements port.Disks.

@@ -70,6 +70,8 @@ type Store struct {
 	unusedRowKeys []string
 	tasks         container.Deque[func()] // the queued tasks, of which the first is running
 	warnedAt      time.Duration
+	ends          parcelEnds
+	peerReserve   peerReserve
 }
 
 // New returns a store without parcels; see Load.
@@ -152,7 +154,10 @@ func (ts *Store) writeParcel(pc *Parcel, records []byte, reclaims bool, then fun
 		then(errNoTimerTopic)
 		return
 	}
-	w := &port.Write{ReclaimsSpace: reclaims && !ts.cfg.Disks.FreeSpace(ts.cfg.Journal).PeersFull}
+	if reclaims && ts.cfg.Disks.FreeSpace(ts.cfg.Journal).PeersFull {
+		reclaims = ts.peerReserve.take(ts.cfg.Now(), len(records))
+	}
+	w := &port.Write{ReclaimsSpace: reclaims}
 	w.Changes.Put(ParcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
 		Topic: ts.timerTopicPartition.Stream.Topic, Partition: ts.timerTopicPartition.Stream.Partition,
