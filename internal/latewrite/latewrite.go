@@ -10,6 +10,8 @@ package latewrite
 
 import (
 	"fmt"
+	"path/filepath"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
@@ -20,6 +22,17 @@ var directFiles = []string{
 	"replica.mmrs*",
 	"journal/*/*", // journal files, run files, the mark, the checkpoint table and the catch-up state
 	"topics/[0-9]*/*/*.mqs",
+}
+
+// IsDirectFile reports whether a broker may write a file of this name with direct I/O. Other files, such as a command's
+// redirected output, can stay open for writing indefinitely.
+func IsDirectFile(path string) bool {
+	name := strings.TrimSuffix(filepath.Base(path), ".tmp")
+	switch filepath.Ext(name) {
+	case ".mmrs", ".mmj", ".mmr", ".mmck", ".mmcup", ".mqs":
+		return true
+	}
+	return name == "mark"
 }
 
 // FS is the file system of a data directory: OS, or a simulated disk.
@@ -38,6 +51,9 @@ func Wait(fsys FS, dataDir string) error {
 	for _, shard := range []string{"", "shard-*/"} {
 		for _, pattern := range directFiles {
 			for _, path := range fsys.Glob(dataDir, shard+pattern) {
+				if !IsDirectFile(path) {
+					continue
+				}
 				if err := fsys.Drain(path); err != nil {
 					return fmt.Errorf("waiting for an earlier broker's writes to %s: %w", path, err)
 				}

@@ -57,6 +57,9 @@ func (o OS) Drain(path string) error {
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 		return err
 	}
+	if inLowerLayer(fd) {
+		return nil // nothing writes there, and opening the file for writing would copy it up
+	}
 	if o.Slow != nil {
 		defer o.reportWhileSlow(path)()
 	}
@@ -67,6 +70,18 @@ func (o OS) Drain(path string) error {
 		time.Sleep(pollInterval)
 	}
 	return nil
+}
+
+// inLowerLayer reports whether a file is known to be only in a read-only layer of an overlay. No call asks that
+// directly, but overlayfs refuses to deduplicate such a file with EPERM. It passes the request for any other file on to
+// the upper file system, where deduplicating one byte with itself has no effect.
+func inLowerLayer(fd int) bool {
+	var st unix.Statfs_t
+	if unix.Fstatfs(fd, &st) != nil || st.Type != unix.OVERLAYFS_SUPER_MAGIC {
+		return false
+	}
+	request := unix.FileDedupeRange{Src_length: 1, Info: []unix.FileDedupeRangeInfo{{Dest_fd: int64(fd)}}}
+	return unix.IoctlFileDedupeRange(fd, &request) == nil && request.Info[0].Status == -int32(unix.EPERM)
 }
 
 // reallocate allocates the blocks that a file already has. Before they allocate, or find the disk full, ext4 and XFS

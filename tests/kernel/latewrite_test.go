@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/latewritetest"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
@@ -54,6 +55,18 @@ func TestLateWrite_IsAwaitedThroughANewOverlay(t *testing.T) {
 	r.Kill()
 	r.Brokers.Nodes[0].DataDir = filepath.Join(mountOverlay(t, r.Disk.Dir()), "data")
 	r.CheckSuccessor()
+}
+
+func TestLateWrite_CopiesNothingUpFromALowerLayer(t *testing.T) {
+	const segment = "topics/1/0/00000000000000000001.mqs"
+	dir := prepare(t, "ext4", 1).Disk.Dir()
+	lower := filepath.Join(dir, "lower", segment)
+	harness.Check(t, os.MkdirAll(filepath.Dir(lower), 0o750))
+	harness.Check(t, os.WriteFile(lower, []byte("records"), 0o600))
+	harness.Check(t, latewrite.Wait(latewrite.OS{}, mountOverlay(t, dir)))
+	if _, err := os.Stat(filepath.Join(dir, "upper", segment)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the segment was copied up: %v", err)
+	}
 }
 
 func TestLateWrite_IsAwaitedOnAFullDisk(t *testing.T) {

@@ -33,6 +33,9 @@ func awaitLateWrites(ctx context.Context, root string, stderr io.Writer) error {
 		return nil
 	}
 	for _, path := range filesRead(root) {
+		if !latewrite.IsDirectFile(path) {
+			continue
+		}
 		for polls := 0; latewrite.HasWriter(path); polls++ {
 			if !isUnlocked(lock) {
 				return nil
