@@ -218,7 +218,8 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldCatchupFr
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.shards().MinFreeDiskBytes() < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
+	if shards := n.shards(); log < len(shards) &&
+		shards.DeviceOf(log).BytesForMessages < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
 		return // something else has filled the disk
 	}
 	c.isLowSpaceTrial, c.trialTransferComplete = false, true
@@ -299,7 +300,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	c.trialTransferComplete, c.trialReceivedBytes = false, 0
 	// On a nearly full disk, make this a trial transfer, which is written only if all of it fits in memory. A repair
 	// that has not begun writing is exempt, because it frees space as it replaces files.
-	c.isLowSpaceTrial = n.diskMonitor.localSpace.Full &&
+	c.isLowSpaceTrial = n.diskMonitor.isFull(log) &&
 		(c.stage == catchupReceiving || !n.logStates.getOrCreate(log).repairing)
 	if c.isLowSpaceTrial && n.now() < c.nextLowSpaceTrialAt {
 		c.isLowSpaceTrial = false

@@ -24,6 +24,8 @@ import (
 type faults struct {
 	// free replaces the free bytes of the file system, where it is not zero.
 	free atomic.Int64
+	// freeIn, unless nil, limits the effect of free to the paths that it accepts.
+	freeIn func(path string) bool
 	// normalFree is the value of free while the disk is not meant to be full.
 	normalFree int64
 	// held keeps operations that fail from ending.
@@ -124,7 +126,7 @@ func (d *faultDevice) submit(op *ring.Op) {
 		d.Ring.Wake()
 		return
 	}
-	if op.Kind == ring.StatFS {
+	if op.Kind == ring.StatFS && (d.f.freeIn == nil || d.f.freeIn(op.Path)) {
 		interceptCompletion(op, func(op *ring.Op) {
 			if free := d.f.free.Load(); free != 0 && op.Err == nil {
 				op.Size = free

@@ -3,6 +3,8 @@ package engine
 import (
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 )
 
 // Health is the condition of an engine. The zero value is one that serves everything.
@@ -14,16 +16,51 @@ type Health struct {
 	Restriction string
 	// Quarantined is set if the restriction is that partitions are quarantined.
 	Quarantined bool
+	// FullDevices names the directories of this node's nearly full devices, or is empty.
+	FullDevices string
 }
 
 // Health returns the engine's condition. It never blocks.
 func (e *Engine) Health() Health {
+	h := e.servingHealth()
+	var full []string
+	for d := range e.shards.Devices() {
+		switch {
+		case !d.Full():
+		case len(d.Shards) == len(e.shards):
+			full = append(full, d.Dir)
+		default:
+			full = append(full, fmt.Sprintf("%s (%s)", d.Dir, shardsText(d.Shards)))
+		}
+	}
+	h.FullDevices = strings.Join(full, " and ")
+	return h
+}
+
+// shardsText returns a text such as "shard 1" or "shards 1, 3".
+func shardsText(ids []int) string {
+	if len(ids) == 1 {
+		return fmt.Sprint("shard ", ids[0])
+	}
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = strconv.Itoa(id)
+	}
+	return "shards " + strings.Join(names, ", ")
+}
+
+// servingHealth returns what the engine does not serve.
+func (e *Engine) servingHealth() Health {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var stalled, majorityFull bool
-	for _, s := range e.shards {
+	var stalled bool
+	var majorityFull []int
+	for i, s := range e.shards {
 		flushing, full := s.DiskHealth()
-		stalled, majorityFull = stalled || flushing > diskStallTimeout, majorityFull || full
+		stalled = stalled || flushing > diskStallTimeout
+		if full {
+			majorityFull = append(majorityFull, i)
+		}
 	}
 	switch {
 	case e.closed:
@@ -45,8 +82,12 @@ func (e *Engine) Health() Health {
 		return Health{Restriction: "but writes are fenced by a final backup"}
 	case e.shards.MinFreeDiskBytes() < 0:
 		return Health{Restriction: "but publishes are refused: the disk is nearly full"}
-	case majorityFull:
-		return Health{Restriction: "but publishes are refused: no majority of the nodes has free space"}
+	case len(majorityFull) > 0:
+		text := "but publishes are refused: no majority of the nodes has free space"
+		if len(majorityFull) < len(e.shards) {
+			text += " for " + shardsText(majorityFull)
+		}
+		return Health{Restriction: text}
 	}
 	return Health{}
 }

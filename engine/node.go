@@ -425,7 +425,7 @@ func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 		n.startRepair(e)
 	}
 	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
-	n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
+	n.diskMonitor.updateSpace(n.now(), e.shards)
 	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.coord)
 	if stalled != n.diskStalled {
 		n.diskStalled = stalled

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -32,6 +33,8 @@ const (
 	diskCompareInterval = time.Second
 	// sendTrimsEvery is how often a leader tells followers with full disks what retention has removed.
 	sendTrimsEvery = 5 * time.Second
+	// usualDeviceCount is how many devices updateSpace can check without an allocation.
+	usualDeviceCount = 8
 )
 
 // diskMonitor tracks the speed and free space of the cluster's disks, and reports them to the state machine and to
@@ -42,8 +45,9 @@ type diskMonitor struct {
 	cluster           *port.Cluster
 	spaceReserveBytes int64 // Options.SpaceReserve, or its default
 
-	localSpace         replica.Space    // of this node's disk, as last reported to the state machine
-	peersWithFullDisks []replica.NodeID // on a leader, the nodes whose disks are full
+	localSpace         replica.Space         // of this node's fullest disk, as last reported to the state machine
+	devices            []replica.DeviceSpace // of each disk; shared with messages, so it is replaced and never changed
+	peersWithFullDisks []replica.NodeID      // on a leader, the nodes whose disks are full
 	trimsSentAt        time.Duration
 
 	reportedSlowDisks  map[logOnNode]bool // the disks that were logged as slow and have not recovered
@@ -69,7 +73,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	}
 	selfSlow, fastest := false, m.cluster.Self
 	for log, s := range shards {
-		if !m.localSpace.Full {
+		if !m.isFull(log) {
 			s.ResampleFlushLatency()
 		}
 		ids, latencies := s.FlushLatencies()
@@ -127,50 +131,97 @@ func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 	return slow
 }
 
-// updateSpace reports this node's free space to the state machine. freeBytes is negative if the disk is nearly full.
-// The disk then counts as full until half of spaceReserveBytes is free, so that its state does not flap.
-func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
-	space := replica.Space{Full: freeBytes < 0 || (m.localSpace.Full && freeBytes < m.spaceReserveBytes/2)}
-	if freeBytes > 0 && freeBytes < math.MaxInt64 {
-		space.Room = uint64(freeBytes)
+// updateSpace reports the free space of this node's devices to the state machine.
+func (m *diskMonitor) updateSpace(now time.Duration, shards shard.Set) {
+	devices := make([]replica.DeviceSpace, 0, usualDeviceCount)
+	full := false
+	for d := range shards.Devices() {
+		space := m.measureDevice(d)
+		devices = append(devices, replica.DeviceSpace{Space: space, Logs: d.Shards})
+		full = full || space.Full
 	}
-	if space == m.localSpace {
-		return
-	}
-	if space.Full != m.localSpace.Full {
-		if space.Full {
-			m.log.Warn("this node's disk is nearly full; free space in its data directory",
-				logevent.NodeDiskFull.Attr())
-		} else {
-			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", freeBytes)
+	if !slices.EqualFunc(devices, m.devices, func(a, b replica.DeviceSpace) bool { return a.Space == b.Space }) {
+		m.devices = make([]replica.DeviceSpace, len(devices))
+		copy(m.devices, devices)
+		if len(devices) > 1 {
+			m.stateMachine.SetDevices(m.devices)
 		}
 	}
-	m.localSpace = space
-	m.stateMachine.SetSpace(now, space)
+	if space := (replica.Space{Full: full, Room: reportedRoom(shards.MinFreeDiskBytes())}); space != m.localSpace {
+		m.localSpace = space
+		m.stateMachine.SetSpace(now, space)
+	}
 }
 
-// refuseIfMajorityFull makes the shards refuse publishes if no majority of the nodes has disk space, and accept them
-// again otherwise.
+// measureDevice returns a device's space, and logs when it fills or recovers. A full device stays so until half of
+// spaceReserveBytes is free, so that its state does not flap.
+func (m *diskMonitor) measureDevice(d DeviceStats) replica.Space {
+	wasFull := m.isFull(d.Shards[0])
+	full := d.Full() || (wasFull && d.BytesForMessages < m.spaceReserveBytes/2)
+	switch {
+	case full && !wasFull:
+		m.log.Warn("this node's disk is nearly full; free space in its directory", logevent.NodeDiskFull.Attr(),
+			"dir", d.Dir, "shards", d.Shards)
+	case !full && wasFull:
+		m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(),
+			"dir", d.Dir, "bytes", d.BytesForMessages)
+	}
+	return replica.Space{Full: full, Room: reportedRoom(d.BytesForMessages)}
+}
+
+// reportedRoom converts the free bytes for messages to replica.Space.Room, which is 0 if they are unknown.
+func reportedRoom(freeBytes int64) uint64 {
+	if freeBytes < 0 || freeBytes == math.MaxInt64 {
+		return 0
+	}
+	return uint64(freeBytes)
+}
+
+// isFull reports whether this node's device with the given log is nearly full.
+func (m *diskMonitor) isFull(log int) bool {
+	return slices.ContainsFunc(m.devices, func(d replica.DeviceSpace) bool {
+		return d.Full && slices.Contains(d.Logs, log)
+	})
+}
+
+// refuseIfMajorityFull makes each shard refuse publishes if no majority of the nodes has disk space for it, and accept
+// them again otherwise.
 func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) {
 	m.peersWithFullDisks = o.Full
-	var f *port.Refusal
-	if !o.Room {
-		f = port.NewRefusal(protocol.CodeStorageHighWatermark, fmt.Sprintf(
-			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; "+
-				"publishing resumes automatically",
-			strings.Join(m.cluster.NodeNames(o.Full), ", ")))
+	var stopped, resumed []int
+	for log, s := range shards {
+		refusal := m.majorityRefusal(o, log)
+		switch _, was := s.DiskHealth(); {
+		case refusal != nil && !was:
+			stopped = append(stopped, log)
+		case refusal == nil && was:
+			resumed = append(resumed, log)
+		}
+		s.SetQuorumDiskFull(refusal)
 	}
-	switch _, was := shards[0].DiskHealth(); {
-	case f != nil && !was:
+	if len(stopped) > 0 {
 		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(),
-			"full", m.cluster.NodeNames(o.Full))
-	case f == nil && was:
+			"full", m.cluster.NodeNames(o.Full), "shards", stopped)
+	}
+	if len(resumed) > 0 {
 		m.log.Info("publishes are accepted again: a majority of the nodes has free space",
-			logevent.MajorityDiskRecovered.Attr())
+			logevent.MajorityDiskRecovered.Attr(), "shards", resumed)
 	}
-	for _, s := range shards {
-		s.SetQuorumDiskFull(f)
+}
+
+// majorityRefusal returns the error for publishes to a log, or nil if a majority has space for it.
+func (m *diskMonitor) majorityRefusal(o replica.SetRoom, log int) *port.Refusal {
+	r := o.OfLog(log)
+	if r.Room {
+		return nil
 	}
+	where := "the data directories"
+	if o.Logs != nil && log > 0 {
+		where = "the directory " + volume.Dir("", log)
+	}
+	return port.NewRefusal(protocol.CodeStorageHighWatermark, fmt.Sprintf(
+		"no majority of the nodes has free space: free space in %s of these nodes: %s; publishing resumes automatically",
+		where, strings.Join(m.cluster.NodeNames(r.Full), ", ")))
 }
 
 // sendTrimsToFullPeers tells followers with full disks what retention has removed.

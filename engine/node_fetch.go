@@ -43,7 +43,7 @@ const (
 
 var (
 	errTooFarBehind = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
-	errDiskTooFull  = errors.New("this node's disk is too full to finish its catch-up: free space in its data directory")
+	errDiskTooFull  = errors.New("this node's disk is too full to finish its catch-up: free space on that log's device")
 )
 
 func (n *Node) startElectionFetch(o replica.FetchLog) {
@@ -52,7 +52,7 @@ func (n *Node) startElectionFetch(o replica.FetchLog) {
 	switch {
 	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
-	case n.diskMonitor.localSpace.Full:
+	case n.diskMonitor.isFull(o.Log):
 		n.failElectionFetch(f, errDiskTooFull)
 	default:
 		// Continue the log's unfinished catch-up. Such a log may lack data from before its last round, so fetching only
@@ -135,7 +135,7 @@ func (n *Node) onElectionFetchBehind(s *shard.Shard, f *electionRoundFetch, base
 				!n.stateMachine.Fetches(f.request.Epoch):
 			case has:
 				n.requestRounds(f)
-			case len(n.shards()) == 1, n.diskMonitor.localSpace.Full:
+			case len(n.shards()) == 1, n.diskMonitor.isFull(log):
 				// With a single log the peer is ahead in everything and can lead. A full disk cannot take a catch-up.
 				n.failElectionFetch(f, errTooFarBehind)
 			default:

@@ -166,7 +166,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		publishRateLimitByLog: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
-		n.diskMonitor.updateSpace(n.now(), e.shards.MinFreeDiskBytes())
+		n.diskMonitor.updateSpace(n.now(), e.shards)
 	}
 	for log, l := range n.logStates {
 		if !l.catchupUnfinished {

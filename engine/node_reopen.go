@@ -73,7 +73,7 @@ func (r *engineReopener) retryIfDue(now time.Duration) {
 func (r *engineReopener) finishAttempt(now time.Duration, err error) bool {
 	if wal.NoSpace(err) {
 		r.log.Error("cannot open the engine on a full disk; "+
-			"this node is unavailable until its data directory has free space",
+			"this node is unavailable until that disk has free space",
 			logevent.ReopenDiskFull.Attr(), "err", err)
 		r.backoff = min(max(2*r.backoff, minReopenBackoff), maxReopenBackoff)
 		r.waitingForSpace, r.retryAt = true, now+r.backoff

@@ -190,7 +190,7 @@ func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 			continue
 		}
 		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue",
-			logevent.StartedWithFullDisk.Attr(), "journal", i)
+			logevent.StartedWithFullDisk.Attr(), "journal", i, "dir", e.shardDir(i))
 		for _, round := range r.Unwritten {
 			e.coord.RestoreTail(i, round)
 		}

@@ -24,7 +24,12 @@ type Stats struct {
 	Full   bool
 	Shards []ShardStats
 	Coord  *coord.Stats
+	// Devices has each device that holds shards.
+	Devices []DeviceStats
 }
+
+// DeviceStats describes the space of one device.
+type DeviceStats = port.DeviceStats
 
 // ShardStats counts what one shard has done since the start.
 type ShardStats = port.ShardStats
@@ -42,7 +47,8 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	e.mu.Lock()
 	s.Quarantined = slices.Clone(e.quarantineReports)
 	e.mu.Unlock()
-	s.Full = e.shards.MinFreeDiskBytes() < 0
+	s.Devices = slices.Collect(e.shards.Devices())
+	s.Full = slices.ContainsFunc(s.Devices, DeviceStats.Full)
 	s.Backend, s.Reason = e.Backend()
 	for i := range e.shards {
 		st := e.shardStats(i)

@@ -40,10 +40,10 @@ type retryQueue struct {
 func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
 	if !w.inShortage {
 		w.inShortage, w.firstFailureAt, w.warnAt = true, s.now, s.now+shortageWarnAfter
-		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err)
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "dir", s.o.Dir, "op", op, "err", err)
 	} else if s.now >= w.warnAt {
 		w.warnAt = s.now + (s.now - w.firstFailureAt)
-		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err, "since", s.now-w.firstFailureAt)
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "dir", s.o.Dir, "op", op, "err", err, "since", s.now-w.firstFailureAt)
 	}
 	w.diskFull = w.diskFull || NoSpace(err)
 	w.lastFailureAt = s.now

@@ -105,7 +105,8 @@ func (s *Store) giveUpIfDiskStaysFull() bool {
 	default:
 		c.gaveUpOnFullDisk = true
 		s.spaceWaiters.retries, s.files.fdWaiters.retries = nil, nil
-		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr())
+		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr(),
+			"dir", s.o.Dir)
 	}
 	return c.gaveUpOnFullDisk
 }

@@ -82,6 +82,29 @@ type partitionStats struct {
 	Depth     uint64 `json:"depth"`
 
 	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
+	Shard        *int   `json:"shard,omitempty" column:"-"`
+}
+
+// renderPartitions returns the table of partitions, with their shards if the broker has several.
+func renderPartitions(partitions []partitionStats) []byte {
+	if !slices.ContainsFunc(partitions, func(p partitionStats) bool { return p.Shard != nil }) {
+		return cli.Render(partitions)
+	}
+	type row struct {
+		Partition int    `json:"partition"`
+		FirstSeq  uint64 `json:"first_seq"`
+		LastSeq   uint64 `json:"last_seq"`
+		Depth     uint64 `json:"depth"`
+		Shard     figure `json:"shard"`
+	}
+	rows := make([]row, len(partitions))
+	for i, p := range partitions {
+		rows[i] = row{Partition: p.Partition, FirstSeq: p.FirstSeq, LastSeq: p.LastSeq, Depth: p.Depth}
+		if p.Shard != nil {
+			rows[i].Shard = figure{uint64(*p.Shard), true}
+		}
+	}
+	return cli.Render(rows)
 }
 
 // topicGroup is a group of a topic.
@@ -113,8 +136,9 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members; a Kafka group's state begins with "kafka:"
 
-A terminal and --json also show how many messages are stored, the size of one copy on disk (disk_bytes), and
-each group's total_lag. In a pipe, the lag of a native or share group is that of its largest partition.
+A terminal and --json also show how many messages are stored, the size of one copy on disk (disk_bytes),
+each partition's shard if there are several, and each group's total_lag.
+In a pipe, the lag of a native or share group is that of its largest partition.
 
 Groups that keep retention from removing messages are named on standard error. With --json the result
 is one object, which lists them under retention_holds.
@@ -222,7 +246,7 @@ func showTopic(inv *invocation.Invocation, settings []byte, t topicDetail) error
 	if len(t.Placement) > 0 {
 		out = append(append(out, cli.Render(t.Placement)...), '\n')
 	}
-	out = append(out, cli.Render(t.Partitions)...)
+	out = append(out, renderPartitions(t.Partitions)...)
 	if len(t.Groups) > 0 {
 		out = append(append(out, '\n'), cli.Render(t.Groups)...)
 	}

@@ -436,19 +436,34 @@ tests:
           - exp_labels: {severity: warning, instance: "bad"}
             exp_annotations: {summary: 'bad has seen more than 4 elections or restarts in 30 minutes'}
 
+  - name: MortarMQDiskFull names the device
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_disk_full{instance="bad"}', values: '1x5'}
+      - {series: 'mortarmq_device_full{instance="bad", dir="/data"}', values: '0x5'}
+      - {series: 'mortarmq_device_full{instance="bad", dir="/data/shard-1"}', values: '1x5'}
+    alert_rule_test:
+      - alertname: MortarMQDiskFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "bad", dir: "/data/shard-1"}
+            exp_annotations: {summary: 'bad reports a full disk at /data/shard-1'}
+
   - name: MortarMQDiskSpaceLow fires only for the affected broker
     interval: 1m
     input_series:
-      - {series: 'mortarmq_shard_free_bytes{instance="bad", shard="0"}', values: '7000000000x40'}
-      - {series: 'mortarmq_shard_free_bytes{instance="bad", shard="1"}', values: '7000000000x40'}
-      - {series: 'mortarmq_shard_free_bytes{instance="good", shard="0"}', values: '9000000000x40'}
-      - {series: 'mortarmq_shard_free_bytes{instance="good", shard="1"}', values: '9000000000x40'}
+      - {series: 'mortarmq_device_free_bytes{instance="bad", dir="/data"}', values: '7000000000x40'}
+      - {series: 'mortarmq_device_shards{instance="bad", dir="/data"}', values: '1x40'}
+      - {series: 'mortarmq_device_free_bytes{instance="bad", dir="/data/shard-1"}', values: '7000000000x40'}
+      - {series: 'mortarmq_device_shards{instance="bad", dir="/data/shard-1"}', values: '2x40'}
+      - {series: 'mortarmq_device_free_bytes{instance="good", dir="/data"}', values: '9000000000x40'}
+      - {series: 'mortarmq_device_shards{instance="good", dir="/data"}', values: '2x40'}
     alert_rule_test:
       - alertname: MortarMQDiskSpaceLow
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: "bad"}
-            exp_annotations: {summary: 'bad has under 4 GB of free space per shard; see docs/operating/troubleshooting.md#the-disk-is-full'}
+          - exp_labels: {severity: warning, instance: "bad", dir: "/data/shard-1"}
+            exp_annotations: {summary: 'bad has under 4 GB of free space per shard in /data/shard-1; see docs/operating/troubleshooting.md#the-disk-is-full'}
 
   - name: MortarMQUnreadableFiles fires only for the affected broker
     interval: 1m

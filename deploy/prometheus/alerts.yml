@@ -124,11 +124,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} will soon refuse Kafka transactions; check its /healthz'
       - alert: MortarMQDiskFull
-        expr: mortarmq_disk_full > 0
+        expr: mortarmq_device_full > 0 or on (instance) mortarmq_disk_full > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} reports a full disk{{ with $labels.peer }} on node {{ . }}{{ end }}'
+          summary: '{{ $labels.instance }} reports a full disk{{ with $labels.dir }} at {{ . }}{{ end }}{{ with $labels.peer }} on node {{ . }}{{ end }}'
       # mortarmq_group_lag does not suit this alert: it also counts acknowledged messages that follow a delayed one.
       # Needs: topics
       - alert: MortarMQLag
@@ -217,13 +217,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has seen more than 4 elections or restarts in 30 minutes'
       - alert: MortarMQDiskSpaceLow
-        expr: >-
-          min without (shard) (mortarmq_shard_free_bytes)
-          < 4e9 * count without (shard) (mortarmq_shard_free_bytes)
+        expr: mortarmq_device_free_bytes < 4e9 * mortarmq_device_shards
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has under 4 GB of free space per shard; see docs/operating/troubleshooting.md#the-disk-is-full'
+          summary: '{{ $labels.instance }} has under 4 GB of free space per shard in {{ $labels.dir }}; see docs/operating/troubleshooting.md#the-disk-is-full'
       - alert: MortarMQUnreadableFiles
         expr: increase(mortarmq_scrub_failed_total[1d]) > 0
         labels: {severity: warning}

@@ -119,6 +119,8 @@ type TopicStats struct {
 	Parcels []ParcelShare
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
+	// Shards has the shard of each partition. It is nil on a broker with one shard.
+	Shards []int
 	// LogStarts has, for each partition, the sequence before which retention and purges have removed all messages. It
 	// is nil unless the topic is compacted.
 	LogStarts []uint64

@@ -122,9 +122,13 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 	for _, part := range n.Parcels {
 		ts.Parcels = append(ts.Parcels, ParcelShare(part))
 	}
+	trims := b.retention.trimWriter.localTrims
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
-		if trims := b.retention.trimWriter.localTrims; t.Settings.Compacted() {
+		if b.retention.journalCount > 1 {
+			ts.Shards = append(ts.Shards, trims.journalOf(t.ID, uint16(i)))
+		}
+		if t.Settings.Compacted() {
 			ts.LogStarts = append(ts.LogStarts, trims.logStart(trims.partitionKey(t, uint16(i))))
 		}
 	}

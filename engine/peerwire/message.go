@@ -50,7 +50,8 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	if m.Nominated && version >= FeatureVersion {
 		flags |= flagNominated
 	}
-	b = append(b, byte(m.Kind), byte(m.Stage), byte(m.Reason), byte(m.Standing), flags, 0)
+	devices := devicesToSend(version, m)
+	b = append(b, byte(m.Kind), byte(m.Stage), byte(m.Reason), byte(m.Standing), flags, byte(len(devices)))
 	if carriesUnfitness(m.Kind) {
 		b = binary.BigEndian.AppendUint16(b, uint16(m.Unfit))
 	} else {
@@ -78,7 +79,7 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	for _, c := range m.Commits {
 		b = binary.BigEndian.AppendUint64(b, uint64(c))
 	}
-	return b
+	return appendDevices(b, devices)
 }
 
 const (
@@ -96,7 +97,8 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		return malformedError(KindMessage, "it is too short")
 	}
 	ends, commits := int(binary.BigEndian.Uint16(b[12:])), int(binary.BigEndian.Uint16(b[14:]))
-	if want := length + ends*encodedLogEndLen + commits*commitIndexLen; len(b) != want {
+	devices := int(b[5])
+	if want := length + ends*encodedLogEndLen + commits*commitIndexLen; len(b) < want || (len(b) > want && devices == 0) {
 		return wrongLengthError(KindMessage, len(b), want)
 	}
 	*m = replica.Message{
@@ -112,7 +114,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		return malformedError(KindMessage, m.Kind.String()+" is unknown")
 	case m.Stage > replica.Formed || m.Reason > replica.NoVote || m.Standing > replica.Learner:
 		return malformedError(KindMessage, "its fields are out of range")
-	case b[4]&^flags != 0 || b[5] != 0:
+	case b[4]&^flags != 0 || (devices != 0 && version < deviceSpaceVersion):
 		return malformedError(KindMessage, "reserved bytes are not zero")
 	}
 	if carriesUnfitness(m.Kind) {
@@ -137,5 +139,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	for i := range m.Commits {
 		m.Commits[i] = replica.Index(r.U64())
 	}
-	return nil
+	var err error
+	m.Devices, err = decodeDevices(r.Rest, devices)
+	return err
 }

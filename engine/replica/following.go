@@ -73,7 +73,7 @@ func (n *Node) followAnnouncedLeader() {
 		n.send(n.leader, Message{
 			Kind: KindInstallAck, Epoch: n.persistentState.Promised, Session: n.pendingInstallSessionID,
 			Instance: n.instance, Standing: n.standing,
-			Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
+			Space: n.diskSpace, Devices: n.devices, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
 		})
 	}
 }
@@ -110,7 +110,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 	reason := n.nomination.handleNominatedFlag(n, m.Nominated)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
-		Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Reason: reason,
+		Space: n.diskSpace, Devices: n.devices, Unfit: n.fitness.unfitReasons, Reason: reason,
 	})
 	// Accept a promotion target only if it was chosen for this node's current Instance. An older target may not cover
 	// all the data that this node has lost.

@@ -69,6 +69,7 @@ type leadership struct {
 	nominee              chosenSuccessor
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
+	reportedLogRooms                            []LogRoom
 	quorumSpaceReported, quorumHasSpace         bool
 	reportedFullDiskNodes, scratchFullDiskNodes []NodeID
 }
@@ -104,7 +105,7 @@ func (n *Node) initLeadership() {
 		p := &n.peers[i]
 		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging =
 			false, 0, Voter, false, nil, false
-		p.diskSpace, p.unfitReasons = Space{}, 0
+		p.diskSpace, p.devices, p.unfitReasons = Space{}, nil, 0
 		p.installSessionID++
 		p.logProgress = make([]followerLogProgress, n.logCount())
 	}
@@ -304,7 +305,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 	}
 	p.joinedAsFollower, p.promotionTarget, p.joinedAt = true, nil, n.now
 	p.instance, p.standing, p.unfitReasons = m.Instance, m.Standing, m.Unfit
-	n.recordPeerDiskSpace(p, m.Space)
+	n.recordPeerDiskSpace(p, m.Space, m.Devices)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
 
@@ -313,7 +314,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	if (n.role != leader && n.role != elected) || m.Epoch != n.persistentState.Promised {
 		return
 	}
-	n.recordPeerDiskSpace(p, m.Space)
+	n.recordPeerDiskSpace(p, m.Space, m.Devices)
 	p.unfitReasons = m.Unfit
 	if p.id == n.leadership.nominee.nomineeID {
 		n.leadership.nominee.declined = m.Reason != 0

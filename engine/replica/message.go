@@ -140,6 +140,8 @@ type Message struct {
 	Space   Space
 	Ends    []End
 	Commits []Index
+	// Devices accompanies Space if the sender has several devices. It is read-only.
+	Devices []DeviceSpace
 	// Level is the feature level that the sender has persisted, and MaxLevel the highest that it supports. 0 stands for
 	// the base level.
 	Level, MaxLevel uint16

@@ -92,7 +92,8 @@ type Node struct {
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
-	diskSpace               Space         // of this node's disk
+	diskSpace               Space         // of this node's fullest disk
+	devices                 []DeviceSpace // nil unless it has several
 	diskFullSince           time.Duration // when the disk became full, if it is
 	handedOverForFullDisk   bool          // this node has handed over because its disk was full
 	fullDiskHandoverAt      time.Duration
@@ -138,6 +139,7 @@ type peerState struct {
 	promotionTargetChosenAt time.Duration
 	lagging                 bool
 	diskSpace               Space
+	devices                 []DeviceSpace
 	unfitReasons            Unfitness
 	logProgress             []followerLogProgress
 }

@@ -171,6 +171,8 @@ type SetQuorum struct {
 type SetRoom struct {
 	Room bool
 	Full []NodeID
+	// Logs, unless nil, overrides a false Room for each log, because a follower has several devices; see OfLog.
+	Logs []LogRoom
 }
 
 // StartCatchup asks a follower's host to copy one log's state from Leader, and to call Node.CaughtUp when it is done.
@@ -283,7 +285,7 @@ var eventNames = [...]string{
 	EventTwoLeaders:      "two leaders in one epoch",
 	EventFetchFailed:     "fetching rounds failed",
 	EventLogsDiffer:      "not forming, because the nodes' shards settings differ; make them equal or remove them",
-	EventDiskFull:        "a peer's disk is nearly full; free space in its data directory",
+	EventDiskFull:        "a peer's disk is nearly full; free space in the directory that its log names",
 	EventDiskRoom:        "a peer's disk has free space again",
 	EventHandsOver:       "disk nearly full; transferring leadership to a node with free space",
 	EventDataLost: "all other nodes have lost data and cannot regain voter status automatically; stop them and restore " +

@@ -16,6 +16,9 @@ type Space struct {
 	Room uint64
 }
 
+// fullAfter reports whether the disk is full, or will be after the given number of bytes.
+func (s Space) fullAfter(bytes uint64) bool { return s.Full || (s.Room > 0 && bytes > s.Room) }
+
 // SetSpace tells the node how much free space its disk has. A follower passes it on in its responses to heartbeats.
 func (n *Node) SetSpace(now time.Duration, s Space) {
 	n.advanceClock(now)
@@ -33,7 +36,7 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 }
 
 // recordPeerDiskSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
-func (n *Node) recordPeerDiskSpace(p *peerState, s Space) {
+func (n *Node) recordPeerDiskSpace(p *peerState, s Space, devices []DeviceSpace) {
 	if s.Full != p.diskSpace.Full {
 		what := EventDiskRoom
 		if s.Full {
@@ -41,7 +44,7 @@ func (n *Node) recordPeerDiskSpace(p *peerState, s Space) {
 		}
 		n.emitEvent(what, p.id, 0)
 	}
-	p.diskSpace = s
+	p.diskSpace, p.devices = s, devices
 }
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
@@ -61,7 +64,7 @@ func (p *peerState) lagsLongerThan(now, limit time.Duration) bool {
 
 // diskFullAfterFlush reports whether a follower's disk is full, or will be once it has flushed what it was sent.
 func (p *peerState) diskFullAfterFlush() bool {
-	return p.diskSpace.Full || (p.diskSpace.Room > 0 && p.unflushedBytes() > p.diskSpace.Room)
+	return p.diskSpace.fullAfter(p.unflushedBytes())
 }
 
 // updateQuorumSpace emits SetRoom when the followers' free space changes what can be published. If one follower is
@@ -82,11 +85,17 @@ func (n *Node) updateQuorumSpace() {
 	}
 	l.scratchFullDiskNodes = full
 	room := len(full) == 0 || withSpace >= majorityOf(len(n.cfg.Nodes))
-	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.reportedFullDiskNodes) {
+	var logs []LogRoom
+	if !room {
+		logs = n.roomByLog()
+	}
+	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.reportedFullDiskNodes) &&
+		slices.EqualFunc(logs, l.reportedLogRooms, LogRoom.equal) {
 		return
 	}
 	l.quorumSpaceReported, l.quorumHasSpace, l.reportedFullDiskNodes = true, room, slices.Clone(full)
-	n.emit(SetRoom{Room: room, Full: l.reportedFullDiskNodes})
+	l.reportedLogRooms = logs
+	n.emit(SetRoom{Room: room, Full: l.reportedFullDiskNodes, Logs: logs})
 }
 
 // handOverIfFull makes a leader with a full disk hand over to the fit follower with the most free space, provided that

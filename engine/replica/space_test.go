@@ -406,3 +406,32 @@ func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 		})
 	}
 }
+
+func TestSpace_EachLogNeedsAMajorityWithRoomOnItsOwnDevice(t *testing.T) {
+	fullFor := func(log int) []DeviceSpace { return []DeviceSpace{{full, []int{log}}, {roomy, []int{1 - log}}} }
+	for name, c := range map[string]struct {
+		devices [2][]DeviceSpace // of the two followers, which both have a full one
+		want    [2]bool
+	}{
+		"the same device":      {[2][]DeviceSpace{fullFor(1), fullFor(1)}, [2]bool{true, false}},
+		"different devices":    {[2][]DeviceSpace{fullFor(0), fullFor(1)}, [2]bool{true, true}},
+		"one earlier release":  {[2][]DeviceSpace{nil, fullFor(1)}, [2]bool{true, false}},
+		"two earlier releases": {},
+		"unknown logs":         {devices: [2][]DeviceSpace{{{roomy, []int{7}}}, {{full, []int{0, 9}}}}},
+	} {
+		s := newNodeRig(t, formed(1))
+		s.lead()
+		for i, devices := range c.devices {
+			id := NodeID(i + 2)
+			s.join(id, roomy)
+			s.recv(id, Message{
+				Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: Instance(id),
+				Space: full, Devices: devices,
+			})
+		}
+		list := outputs[SetRoom](s)
+		if o := list[len(list)-1]; [2]bool{o.OfLog(0).Room, o.OfLog(1).Room} != c.want {
+			t.Errorf("%s: got %+v, want room %v", name, o, c.want)
+		}
+	}
+}

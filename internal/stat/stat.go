@@ -72,6 +72,7 @@ type Partition struct {
 	Depth     uint64 `json:"depth"`
 
 	ReplicaGroup string `json:"replica_group,omitempty"` // of a whole spread topic
+	Shard        *int   `json:"shard,omitempty"`         // on a broker with several
 }
 
 // Group is an element of /groups and of /stats; only the latter has settings, members and partitions. At any moment published =

@@ -73,6 +73,9 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	if parts {
 		for i, p := range t.Parts {
 			v.PartitionStats = append(v.PartitionStats, Partition{Partition: i, FirstSeq: p.FirstSeq, LastSeq: p.LastSeq, Depth: p.Depth})
+			if i < len(t.Shards) {
+				v.PartitionStats[i].Shard = &t.Shards[i]
+			}
 		}
 	}
 	return v

@@ -196,6 +196,7 @@ func (e *emitter) extra(c *Counter) {
 	for _, l := range []struct{ name, value string }{
 		{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}, {"path", c.Path}, {"budget", c.Budget},
 		{"reason", c.Reason},
+		{"dir", c.Dir},
 	} {
 		if l.value != "" {
 			names, values = append(names, l.name), append(values, l.value)

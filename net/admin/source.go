@@ -52,8 +52,18 @@ type Snapshot struct {
 	Kafka []stat.KafkaGroup
 	// Storage counts what the shards and their stores do.
 	Storage []Counter
+	// Devices has this node's data devices whose free space is known.
+	Devices []Device
 	// Peers counts what the connections to the other nodes do.
 	Peers []Counter
+}
+
+// Device is a device that holds shards.
+type Device struct {
+	Dir       string `json:"dir" doc:"The directory of its first shard"`
+	Shards    []int  `json:"shards" doc:"The shards on it"`
+	FreeBytes uint64 `json:"free_bytes" doc:"Its free space"`
+	Full      bool   `json:"full" doc:"Whether it is too full to accept messages"`
 }
 
 // Counter is one number for /metrics beside the fixed names.
@@ -73,6 +83,8 @@ type Counter struct {
 	Budget string
 	// Reason is another: why the broker made a choice.
 	Reason string
+	// Dir is another: the directory that names a device.
+	Dir string
 }
 
 // QuorumState is the value of mortarmq_quorum_state.

@@ -20,7 +20,7 @@ const (
 )
 
 var errNoSpace = errors.New("the disk is nearly full, and no pass that fits would free more than it writes: " +
-	"free space in the data directory, or purge a topic")
+	"free space in the directory of the partition's shard, or purge a topic")
 
 // spaceBudget is the free disk space, which limits what a pass or a parcelMover may write.
 type spaceBudget port.DiskSpace

@@ -23,6 +23,21 @@ type DiskSpace struct {
 	PeersFull bool
 }
 
+// DeviceStats describes the space of one device that holds shards.
+type DeviceStats struct {
+	// Dir names the device. It is the directory of its first shard.
+	Dir string
+	// Shards lists the shards on the device in ascending order. It is read-only.
+	Shards []int
+	// FreeBytes is the free space of its file system, or -1 if that is unknown.
+	FreeBytes int64
+	// BytesForMessages is the free space for messages. It is negative while publishes are refused.
+	BytesForMessages int64
+}
+
+// Full reports whether the device's shards refuse publishes.
+func (d DeviceStats) Full() bool { return d.BytesForMessages < 0 }
+
 // Disks is an optional interface of a Log that describes the journals' disks. Any goroutine may call its methods.
 type Disks interface {
 	FreeSpace(journal int) DiskSpace

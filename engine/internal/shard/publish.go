@@ -128,7 +128,7 @@ func (s *Shard) appendProposal(p *proposal) bool {
 		}
 		// On a full disk the journal cannot be trimmed. Clients get an error instead of waiting, and the record stays
 		// queued unless the shard is closing.
-		s.coord.NoRoom(s.id, noSpaceForAcksText)
+		s.coord.NoRoom(s.id, s.volume.noSpaceForAcksText)
 		return s.closing
 	}
 	s.journalFullSince = 0

@@ -15,7 +15,7 @@ type Set []*Shard
 
 // Start starts the loops. Call it once every shard is recovered. The caller must call Close later, even if Start fails.
 func (set Set) Start() error {
-	set.shareDeviceCounters()
+	set.assignVolumes()
 	set.connectFileChangeQueues()
 	for _, s := range set {
 		if s.lastUnwrittenRecoveredRound != 0 {

@@ -100,8 +100,8 @@ type Shard struct {
 	// Other goroutines read the fields of this group.
 	queueUsage             *queueUsage
 	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
-	// deviceJournalBytes is the sum of sharedJournalUsedBytes over all shards on the same device.
-	deviceJournalBytes *atomic.Int64
+	// volume is shared with the other shards on the same device.
+	volume *volume
 	// standaloneFlushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a
 	// standalone broker sets it; a cluster node uses sharedProgress.writingSince instead.
 	standaloneFlushingSince atomic.Int64
@@ -174,7 +174,7 @@ type Shard struct {
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
-		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64),
+		done: make(chan struct{}), volume: newVolume("", id),
 		dedup:              producer.NewDedup(producer.MaxDedupBytes),
 		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: newQueueUsage(id, cfg.Memory, cfg.TopicName),

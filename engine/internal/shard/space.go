@@ -2,29 +2,16 @@ package shard
 
 import (
 	"math"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/internal/throttle"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Messages need free disk space. Ledger and metadata records are accepted as long as they fit in the journal, so
 // consumers continue on a full disk.
-
-// noSpaceForAcksText is the error text for an ACK or NACK when the disk is full and the journal space that is reserved
-// for ledger records is used up too.
-const noSpaceForAcksText = "the broker's disk is full and its journal has no space for acknowledgements: " +
-	"free space in its data directory, then retry"
-
-var diskFullRefusal = port.NewRefusal(protocol.CodeStorageHighWatermark,
-	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
 // freeDiskBytesGivenJournal returns how many more bytes of messages fit on the disk, assuming that the parameter used
 // is the number of bytes in this journal. The contents of all journals on the disk count, because they will be copied
@@ -34,7 +21,7 @@ func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 	if free < 0 {
 		return math.MaxInt64 // unknown
 	}
-	others := s.deviceJournalBytes.Load() - s.sharedJournalUsedBytes.Load()
+	others := s.volume.journalBytes.Load() - s.sharedJournalUsedBytes.Load()
 	return free - used - others - s.cfg.DiskReserveBytes
 }
 
@@ -61,7 +48,7 @@ func (s *Shard) diskNearlyFull() bool { return s.freeDiskBytes() < 0 }
 // nodes. Otherwise it returns nil.
 func (s *Shard) spaceRefusal() *port.Refusal {
 	if s.diskNearlyFull() {
-		return diskFullRefusal
+		return s.volume.fullRefusal
 	}
 	if s.repl != nil {
 		return s.repl.quorumDiskFullRefusal.Load()
@@ -115,10 +102,13 @@ func (j *journalPort) IOBudgets(journal int) *throttle.Device {
 func (s *Shard) updateSpaceLimits(now time.Duration) {
 	used := s.journalUsedBytes()
 	if was := s.sharedJournalUsedBytes.Load(); used != was {
-		s.deviceJournalBytes.Add(used - was)
+		s.volume.journalBytes.Add(used - was)
 		s.sharedJournalUsedBytes.Store(used)
 	}
 	free := s.freeDiskBytesGivenJournal(used)
+	if s.repl == nil {
+		s.volume.logFullness(s, free)
+	}
 	s.journal.HoldGrowth(free < s.bytesPerJournalFile)
 	// Allow run files (see Shard.bytesPerRunFile) if there is ample space, the feature level permits them, and no
 	// follower is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds
@@ -144,24 +134,6 @@ func (set Set) MinFreeDiskBytes() int64 {
 		room = min(room, s.lastFreeDiskBytes())
 	}
 	return room
-}
-
-// shareDeviceCounters makes the shards on one device share one deviceJournalBytes counter.
-func (set Set) shareDeviceCounters() {
-	devices := map[uint64]*atomic.Int64{}
-	for _, s := range set {
-		var st unix.Stat_t
-		if !s.cfg.Simulated { // a simulation has one disk
-			if err := unix.Stat(s.dir, &st); err != nil {
-				s.log.Warn("cannot identify the shard's device", logevent.ShardDeviceUnknown.Attr(), "err", err)
-				continue
-			}
-		}
-		if devices[st.Dev] == nil {
-			devices[st.Dev] = s.deviceJournalBytes
-		}
-		s.deviceJournalBytes = devices[st.Dev]
-	}
 }
 
 // exceedsFreeDiskSpace reports whether a peer's messages of the given size must wait for disk space. They may use half

@@ -137,6 +137,13 @@ func (s *source) addEngineStats(
 	for i := range st.Shards {
 		snap.Storage = append(snap.Storage, metrics.Shard(strconv.Itoa(i), &st.Shards[i])...)
 	}
+	for _, d := range st.Devices {
+		if d.FreeBytes >= 0 {
+			device := admin.Device{Dir: d.Dir, Shards: d.Shards, FreeBytes: uint64(d.FreeBytes), Full: d.Full()}
+			snap.Devices = append(snap.Devices, device)
+			snap.Storage = append(snap.Storage, metrics.Device(device)...)
+		}
+	}
 	return st, nil
 }
 

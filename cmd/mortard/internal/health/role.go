@@ -16,7 +16,15 @@ func Standalone(e engine.Health) Report {
 	if e.Failure != "" {
 		return Report{State: e.Failure}
 	}
-	return Report{Healthy: true, State: "single node, serving", Restriction: e.Restriction}
+	return Report{Healthy: true, State: "single node, serving", Restriction: e.Restriction, Conditions: fullDevices(e)}
+}
+
+// fullDevices says where this node lacks space.
+func fullDevices(e engine.Health) []string {
+	if e.FullDevices == "" {
+		return nil
+	}
+	return []string{"free some space in " + e.FullDevices}
 }
 
 // NodeWithoutEngine reports on a cluster node whose data is not open. missing describes the nodes without a connection.
@@ -40,6 +48,7 @@ func Node(st *engine.NodeStatus, e engine.Health, missing []string) Report {
 		return Report{State: e.Failure}
 	}
 	r := roleReport(st, e)
+	r.Add(fullDevices(e))
 	for _, id := range st.FullDisks.List() {
 		r.FullDisks = append(r.FullDisks, config.NodeName(id))
 	}

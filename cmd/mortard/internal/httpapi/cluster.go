@@ -36,6 +36,7 @@ type cluster struct {
 
 	Listeners     Listeners      `json:"listeners" doc:"The open connections of each of this node's listeners"`
 	DiskFreeBytes *uint64        `json:"disk_free_bytes,omitempty" doc:"Free space on this node's fullest data disk"`
+	Devices       []admin.Device `json:"devices,omitempty" doc:"This node's data disks"`
 	RemovalBytes  uint64         `json:"removal_pending_bytes,omitempty" doc:"Deleted data that is still being freed"`
 	Rack          string         `json:"rack,omitempty" doc:"This node's rack, if it is a cluster node that has one"`
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
@@ -89,7 +90,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
 	}
 	out.Listeners, out.DiskFreeBytes, out.Rack = a.opts.Listeners(), diskFree(snap), snap.Rack
-	out.RemovalBytes = removalPending(snap)
+	out.Devices, out.RemovalBytes = snap.Devices, removalPending(snap)
 	out.StalledPercent = new(stalledPercent(a.opts.Latency))
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if source, ok := a.opts.Source.(KafkaSource); ok {

@@ -25,6 +25,20 @@ func DiskFull(full bool) admin.Counter {
 		"The leader reports all nodes; a standalone broker omits the peer label.")
 }
 
+// Device describes the space of one device.
+func Device(d admin.Device) []admin.Counter {
+	list := []admin.Counter{
+		gauge("mortarmq_device_free_bytes", int64(d.FreeBytes),
+			"Free bytes of a device, which is named by the directory of its first shard."),
+		gauge("mortarmq_device_shards", int64(len(d.Shards)), "Shards on the device."),
+		boolGauge("mortarmq_device_full", d.Full, "1 while the device is too full to accept messages."),
+	}
+	for i := range list {
+		list[i].Dir = d.Dir
+	}
+	return list
+}
+
 // Shard describes one shard.
 func Shard(shard string, s *engine.ShardStats) []admin.Counter {
 	list := []admin.Counter{

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
@@ -22,4 +24,27 @@ func checkShardDirectories(dir string) []Finding {
 		return []Finding{{check, Failed, err.Error(), "Correct the mounts before you start the broker."}}
 	}
 	return nil
+}
+
+// checkShardDevices reports the free space of each device that holds shards, other than the data directory's own.
+func checkShardDevices(dir string) (found []Finding) {
+	seen := map[uint64]bool{}
+	for shard := range volume.Prepared(dir) {
+		path := volume.Dir(dir, shard)
+		var file unix.Stat_t
+		var fs unix.Statfs_t
+		if unix.Stat(path, &file) != nil || seen[file.Dev] || unix.Statfs(path, &fs) != nil {
+			continue
+		}
+		seen[file.Dev] = true
+		if shard > 0 {
+			f := judgeSpace(fs.Bavail * uint64(fs.Bsize))
+			f.Check, f.Detail = "shard_free_space", f.Detail+" in "+path
+			if f.Status == Failed {
+				f.Status = Warning // the other shards still accept messages
+			}
+			found = append(found, f)
+		}
+	}
+	return found
 }

@@ -44,7 +44,7 @@ func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited b
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
 	return append(found, unlessHung(d+hungAfter, func() []Finding {
-		return slices.Concat(
+		return slices.Concat(checkShardDevices(dir),
 			checkShardDirectories(dir), checkFlushes(ctx, dir, d, cpuLimited), []Finding{checkFastPaths(dir)})
 	})...)
 }

@@ -75,6 +75,16 @@ export class NodeFigures {
   }
 
   /**
+   * Returns the data disks of some nodes, or nothing if each has only one.
+   * @param {NodeState[]} nodes
+   */
+  devices(nodes) {
+    const known = this.#known(nodes);
+    const all = known.flatMap((c) => (c.devices ?? []).map((device) => ({ node: c.node_id, ...device })));
+    return known.some((c) => (c.devices?.length ?? 0) > 1) ? all : [];
+  }
+
+  /**
    * Shows the share of the time for which a node's disk has recently stalled.
    * @param {NodeState} node
    */

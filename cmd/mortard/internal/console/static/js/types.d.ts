@@ -18,6 +18,7 @@ export interface Cluster {
   // A leader of release 0.4.0 has none of the optional fields.
   listeners?: Listeners;
   disk_free_bytes?: number;
+  devices?: Device[];
   disk_stalled_percent?: number;
   removal_pending_bytes?: number;
   rack?: string;
@@ -78,7 +79,7 @@ export interface Topic {
   messages: number;
   disk_bytes: number;
   published_per_s?: number;
-  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number; replica_group?: string }[];
+  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number; shard?: number; replica_group?: string }[];
   placement?: { replica_group: string; first_partition: number; partitions: number }[];
   unreachable?: Unreachable[];
   retention_holds?: { group: string; messages: number; bytes: number }[];
@@ -403,4 +404,11 @@ export interface Visit {
   path: Record<string, string>;
   query: URLSearchParams;
   signal: AbortSignal;
+}
+
+export interface Device {
+  dir: string;
+  shards: number[];
+  free_bytes: number;
+  full: boolean;
 }

@@ -56,6 +56,7 @@ var clusterTypes = map[string]goType{
 	"httpapi.clockRequest": {about: "Whether to take the step or only report it"},
 	"httpapi.clockResult":  {"The step from the broker's time to its host's clock", fields{"time": timestamp}},
 	"admin.Memory":         {"This node's memory limit, and what uses it", fields{"budgets": doc("Every budget of this node")}},
+	"admin.Device":         {"A device that holds shards", nil},
 	"admin.Budget": {"The memory that clients share for one purpose", fields{
 		"name": doc("The budget's name, as in the metrics"), "used_bytes": doc("What clients hold of it"),
 	}},

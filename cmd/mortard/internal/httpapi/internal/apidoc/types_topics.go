@@ -51,6 +51,7 @@ var topicTypes = map[string]goType{
 		"first_seq":     doc("The oldest retained sequence: 0 before any message, and `last_seq` + 1 if none is left"),
 		"last_seq":      doc("The last committed sequence, or 0"),
 		"depth":         doc("The largest lag of any consumer group in this partition"),
+		"shard":         doc("The shard that stores it, if the broker has several"),
 		"replica_group": holder,
 	}},
 	"stat.Compaction": {"The compaction of a topic. Only the leader reports more than the settings", fields{

@@ -41,6 +41,7 @@ export function overviewPage({ signal }) {
         "Size on disk": bytes(c.totals.disk_bytes),
         Connections: link("/connections", figures.connections(nodes)),
       }),
+      disks(figures.devices(nodes)),
       oldestJobs(c),
     ];
   });
@@ -167,3 +168,13 @@ const nodeFacts = (c) => card(c.nodes.length ? `Node ${c.node_id}` : "Broker", f
 
 const recentChanges = () => card("Recent changes", table(events, { Time: (e) => time(e.time), Change: (e) => e.text },
   empty("No changes", "Elections and node failures appear here while the console is open.")));
+
+/** @param {ReturnType<NodeFigures["devices"]>} devices */
+function disks(devices) {
+  return devices.length > 0 && card("Disks", table(devices, {
+    Node: (d) => `Node ${d.node}`,
+    Directory: (d) => row(d.dir, d.full && badge("full", "bad")),
+    Shards: (d) => d.shards.join(", "),
+    "#Free": (d) => bytes(d.free_bytes),
+  }));
+}

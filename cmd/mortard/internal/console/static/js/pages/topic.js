@@ -49,6 +49,7 @@ export function topicPage({ path: { topic }, signal }) {
     render(details, card("Settings", topicSettings(t)), card("Partitions", table(t.partition_stats?.slice(0, maxPartitions) ?? [], {
       Partition: (p) => link(route + "/messages" + search({ partition: p.partition }), p.partition),
       ...replicaGroupColumn(t.partition_stats),
+      ...(t.partition_stats?.some((p) => p.shard !== undefined) && { "#Shard": (p) => p.shard ?? "–" }),
       "#First": (p) => count(p.first_seq),
       "#Last": (p) => count(p.last_seq),
       "#Largest native lag": (p) => count(p.depth),

@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"slices"
+	"time"
+)
+
+// DeviceSpace is the free space of one of a node's devices, and the logs that it holds.
+type DeviceSpace struct {
+	Space
+	Logs []int
+}
+
+// LogRoom is what SetRoom says about one log.
+type LogRoom struct {
+	Room bool
+	Full []NodeID
+}
+
+// OfLog returns whether a majority has free space for a log, and which followers have none.
+func (o SetRoom) OfLog(log int) LogRoom {
+	if log < len(o.Logs) {
+		return o.Logs[log]
+	}
+	return LogRoom{o.Room, o.Full}
+}
+
+func (r LogRoom) equal(other LogRoom) bool {
+	return r.Room == other.Room && slices.Equal(r.Full, other.Full)
+}
+
+// SetDevices tells a node with several devices how much free space each has, so that a full one stops only its own logs.
+// SetSpace still describes the fullest. The node keeps devices, which must not change afterwards.
+func (n *Node) SetDevices(devices []DeviceSpace) { n.devices = devices }
+
+// roomByLog returns the state of each log, or nil if no follower has reported several devices.
+func (n *Node) roomByLog() []LogRoom {
+	if !slices.ContainsFunc(n.peers, func(p peerState) bool { return len(p.devices) > 0 }) {
+		return nil
+	}
+	logs := make([]LogRoom, len(n.peers[0].logProgress))
+	for log := range logs {
+		r, withSpace := &logs[log], 1 // the host checks this node's own disk
+		for i := range n.peers {
+			switch p := &n.peers[i]; {
+			case p.deviceFullAfterFlush(log):
+				r.Full = append(r.Full, p.id)
+			case p.keepsUpWithLog(log, n.now, &n.cfg):
+				withSpace++
+			}
+		}
+		r.Room = len(r.Full) == 0 || withSpace >= majorityOf(len(n.cfg.Nodes))
+	}
+	return logs
+}
+
+// deviceFullAfterFlush is diskFullAfterFlush for the device that holds a log. If the follower has not said which one
+// that is, its fullest counts.
+func (p *peerState) deviceFullAfterFlush(log int) bool {
+	i := slices.IndexFunc(p.devices, func(d DeviceSpace) bool { return slices.Contains(d.Logs, log) })
+	if i < 0 {
+		return p.diskFullAfterFlush()
+	}
+	var unflushed uint64
+	for _, k := range p.devices[i].Logs {
+		if k < len(p.logProgress) {
+			unflushed += p.logProgress[k].lagBytes
+		}
+	}
+	return p.devices[i].fullAfter(unflushed)
+}
+
+// keepsUpWithLog is keepsUp for one log. A follower's other logs may be waiting for space on another device.
+func (p *peerState) keepsUpWithLog(log int, now time.Duration, cfg *Config) bool {
+	l := &p.logProgress[log]
+	lags := l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout
+	return p.joinedAsFollower && now-p.lastHeardAt <= cfg.Lease && !lags
+}
