@@ -240,10 +240,26 @@ func (d *dumper) finding(f wal.Finding) error {
 	return nil
 }
 
+// isOneOf reports whether path names one of the open files. Output that is redirected into the data directory is still
+// empty when dump reads it, and would look truncated.
+func isOneOf(path string, files ...*os.File) bool {
+	info, err := os.Stat(path)
+	if err != nil {
+		return false
+	}
+	for _, f := range files {
+		if open, err := f.Stat(); err == nil && os.SameFile(info, open) {
+			return true
+		}
+	}
+	return false
+}
+
 func (d *dumper) damage(f *wal.Damage) error {
 	// A stamp is empty if the disk was full. So is the lock file, which is never flushed, also after a power cut.
 	name := filepath.Base(d.path)
-	if (d.walked && (errors.Is(f.Err, wal.ErrUnknownFormat) || name == lockName)) || volume.IsStamp(name) {
+	foreign := errors.Is(f.Err, wal.ErrUnknownFormat) || name == lockName || isOneOf(d.path, os.Stdout, os.Stderr)
+	if (d.walked && foreign) || volume.IsStamp(name) {
 		d.unrelated = true
 		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
 	}

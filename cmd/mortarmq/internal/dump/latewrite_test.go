@@ -18,6 +18,9 @@ func TestDump_DoesNotWaitForItsOwnOutput(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
+		if own := isOneOf(filepath.Join(dir, "check.txt"), f); own != (name == "check.txt") {
+			t.Errorf("with output to %s, check.txt counts as that output: %t", name, own)
+		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // any wait ends in an error
