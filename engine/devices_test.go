@@ -99,7 +99,9 @@ func TestNode_AFullDeviceStopsOnlyItsOwnShard(t *testing.T) {
 	devices[a].setFull(true)
 	devices[b].setFull(true)
 	c.awaitFullDisks(leader, min(a, b), max(a, b))
-	c.eventually("health names the shard", func() bool { return strings.HasSuffix(e.Health().Restriction, "for shard 1") })
+	c.eventually("health names the shard", func() bool {
+		return strings.HasSuffix(e.Health().Restriction, "for shard 1")
+	})
 	wantOnlySecondDeviceFull(t, e, "the directory shard-1 of these nodes")
 
 	devices[leader].setFull(true)

@@ -174,7 +174,8 @@ func TestTrims_AFollowerThatContinuesAloneReportsTheJobsThatItRemovedEarly(t *te
 	})
 	const timerTopic, purgedBefore = "2", 2 * trimmedKeys
 	hasParcel := func() bool {
-		return follower.segmentBytes() > 0 && firstSegmentExists(t, follower.e.shardDir(follower.e.shardIndex(1, 0)), timerTopic)
+		return follower.segmentBytes() > 0 &&
+			firstSegmentExists(t, follower.e.shardDir(follower.e.shardIndex(1, 0)), timerTopic)
 	}
 	c.eventually("the follower has the parcel", hasParcel)
 	newPeer(t, leader.e).purgeBefore(purgedBefore)

@@ -43,7 +43,8 @@ func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
 		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "dir", s.o.Dir, "op", op, "err", err)
 	} else if s.now >= w.warnAt {
 		w.warnAt = s.now + (s.now - w.firstFailureAt)
-		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "dir", s.o.Dir, "op", op, "err", err, "since", s.now-w.firstFailureAt)
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "dir", s.o.Dir, "op", op, "err", err,
+			"since", s.now-w.firstFailureAt)
 	}
 	w.diskFull = w.diskFull || NoSpace(err)
 	w.lastFailureAt = s.now

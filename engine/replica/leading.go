@@ -305,7 +305,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 	}
 	p.joinedAsFollower, p.promotionTarget, p.joinedAt = true, nil, n.now
 	p.instance, p.standing, p.unfitReasons = m.Instance, m.Standing, m.Unfit
-	n.recordPeerDiskSpace(p, m.Space, m.Devices)
+	p.recordDiskSpace(n, m.Space, m.Devices)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
 
@@ -314,7 +314,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	if (n.role != leader && n.role != elected) || m.Epoch != n.persistentState.Promised {
 		return
 	}
-	n.recordPeerDiskSpace(p, m.Space, m.Devices)
+	p.recordDiskSpace(n, m.Space, m.Devices)
 	p.unfitReasons = m.Unfit
 	if p.id == n.leadership.nominee.nomineeID {
 		n.leadership.nominee.declined = m.Reason != 0

@@ -35,8 +35,8 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 	n.maybeHandOverAndEmitState()
 }
 
-// recordPeerDiskSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
-func (n *Node) recordPeerDiskSpace(p *peerState, s Space, devices []DeviceSpace) {
+// recordDiskSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
+func (p *peerState) recordDiskSpace(n *Node, s Space, devices []DeviceSpace) {
 	if s.Full != p.diskSpace.Full {
 		what := EventDiskRoom
 		if s.Full {
@@ -87,7 +87,7 @@ func (n *Node) updateQuorumSpace() {
 	room := len(full) == 0 || withSpace >= majorityOf(len(n.cfg.Nodes))
 	var logs []LogRoom
 	if !room {
-		logs = n.roomByLog()
+		logs = roomByLog(n.peers, n.now, &n.cfg)
 	}
 	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.reportedFullDiskNodes) &&
 		slices.EqualFunc(logs, l.reportedLogRooms, LogRoom.equal) {

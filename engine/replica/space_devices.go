@@ -34,22 +34,22 @@ func (r LogRoom) equal(other LogRoom) bool {
 func (n *Node) SetDevices(devices []DeviceSpace) { n.devices = devices }
 
 // roomByLog returns the state of each log, or nil if no follower has reported several devices.
-func (n *Node) roomByLog() []LogRoom {
-	if !slices.ContainsFunc(n.peers, func(p peerState) bool { return len(p.devices) > 0 }) {
+func roomByLog(peers []peerState, now time.Duration, cfg *Config) []LogRoom {
+	if !slices.ContainsFunc(peers, func(p peerState) bool { return len(p.devices) > 0 }) {
 		return nil
 	}
-	logs := make([]LogRoom, len(n.peers[0].logProgress))
+	logs := make([]LogRoom, len(peers[0].logProgress))
 	for log := range logs {
 		r, withSpace := &logs[log], 1 // the host checks this node's own disk
-		for i := range n.peers {
-			switch p := &n.peers[i]; {
+		for i := range peers {
+			switch p := &peers[i]; {
 			case p.deviceFullAfterFlush(log):
 				r.Full = append(r.Full, p.id)
-			case p.keepsUpWithLog(log, n.now, &n.cfg):
+			case p.keepsUpWithLog(log, now, cfg):
 				withSpace++
 			}
 		}
-		r.Room = len(r.Full) == 0 || withSpace >= majorityOf(len(n.cfg.Nodes))
+		r.Room = len(r.Full) == 0 || withSpace >= majorityOf(len(cfg.Nodes))
 	}
 	return logs
 }

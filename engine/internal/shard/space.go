@@ -62,9 +62,9 @@ const smallReclaimDivisor = 16
 // bytesForReclaiming returns the size limit of a write that will later free space, given the free bytes for messages.
 // Such writes may use half of the reserve. Beyond that only small ones are allowed, so that a few messages which must
 // be copied cannot keep the disk full.
-func (s *Shard) bytesForReclaiming(forMessages int64) int64 {
-	half := s.cfg.DiskReserveBytes / 2
-	unused := s.storeLoop.freeBytes.Load() - s.storeLoop.pendingWritebackBytes.Load()
+func (l *storeLoop) bytesForReclaiming(forMessages int64) int64 {
+	half := l.cfg.DiskReserveBytes / 2
+	unused := l.freeBytes.Load() - l.pendingWritebackBytes.Load()
 	return max(min(forMessages, port.AssumedFreeBytes)+half, min(unused, half)/smallReclaimDivisor)
 }
 
@@ -72,7 +72,7 @@ func (s *Shard) bytesForReclaiming(forMessages int64) int64 {
 // writeback lags, so that the write is refused: if it waited in the queue, it would block the writes behind it that are
 // allowed on a full disk.
 func (s *Shard) fitsInReserve(w *port.Write) bool {
-	return int64(w.Size()) <= s.bytesForReclaiming(s.freeDiskBytes()) &&
+	return int64(w.Size()) <= s.storeLoop.bytesForReclaiming(s.freeDiskBytes()) &&
 		s.storeLoop.pendingWritebackBytes.Load() <= s.cfg.MaxWritebackLagBytes
 }
 
@@ -85,11 +85,11 @@ func (j *journalPort) FreeSpace(journal int) port.DiskSpace {
 	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
 		return port.DiskSpace{
 			BytesForMessages:   min(room, -1),
-			BytesForReclaiming: min(s.bytesForReclaiming(room), half/int64(len(j.shards))),
+			BytesForReclaiming: min(s.storeLoop.bytesForReclaiming(room), half/int64(len(j.shards))),
 			PeersFull:          true,
 		}
 	}
-	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: s.bytesForReclaiming(room)}
+	return port.DiskSpace{BytesForMessages: room, BytesForReclaiming: s.storeLoop.bytesForReclaiming(room)}
 }
 
 // IOBudgets implements port.Disks.

@@ -79,7 +79,9 @@ export interface Topic {
   messages: number;
   disk_bytes: number;
   published_per_s?: number;
-  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number; shard?: number; replica_group?: string }[];
+  partition_stats?: {
+    partition: number; first_seq: number; last_seq: number; depth: number; shard?: number; replica_group?: string;
+  }[];
   placement?: { replica_group: string; first_partition: number; partitions: number }[];
   unreachable?: Unreachable[];
   retention_holds?: { group: string; messages: number; bytes: number }[];
