@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -99,6 +100,13 @@ func (r *shapedRig) awaitBulkOnFollowers(bytes int) {
 	}
 }
 
+func (r *shapedRig) signalFollowers(signal syscall.Signal) {
+	r.t.Helper()
+	for _, node := range r.followers {
+		harness.Check(r.t, r.Node(node).Signal(signal))
+	}
+}
+
 // Bytes also cross while a busy machine delays a publish. The links are therefore very slow, and the median counts.
 func TestSlowLink_AQuietShardPassesTheBulkOfAnother(t *testing.T) {
 	t.Parallel()
@@ -171,4 +179,26 @@ func TestSlowLink_ALaggingFollowerDoesNotBlockBacklogReads(t *testing.T) {
 
 	slow.SetShape(shapedlink.Shape{})
 	r.awaitBulkOnFollowers(bulkBytes)
+}
+
+func TestSlowLink_PausedFollowersGetEachRoundOnce(t *testing.T) {
+	const bulkBytes = 48 << 20
+	const maxSentBytes = bulkBytes + bulkBytes/10
+	r := startShaped(t, site.Config{"shards": 1})
+	c := r.client()
+	r.declare(c, "bulk")
+	r.shapeLinks(shapedlink.Shape{Delay: time.Millisecond, BytesPerSecond: 10e6})
+	bulk := r.startBulk(bulkBytes, 24<<20)
+	r.awaitReplicated(8 << 20)
+
+	r.signalFollowers(syscall.SIGSTOP)
+	time.Sleep(1300 * time.Millisecond) // longer than a leader waits for an acknowledgment, and shorter than the lease
+	r.signalFollowers(syscall.SIGCONT)
+
+	harness.Check(t, <-bulk)
+	r.publish(c, "bulk", "last", 1, bulkValueBytes) // it follows any copies that are still queued
+	r.awaitBulkOnFollowers(bulkBytes + bulkValueBytes)
+	if sent := r.replicatedBytes(); sent > maxSentBytes {
+		t.Errorf("a follower got %d bytes for %d of payload, want at most %d", sent, bulkBytes, maxSentBytes)
+	}
 }
