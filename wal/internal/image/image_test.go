@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -93,4 +94,25 @@ func TestFingerprint_ChangesWhenTheJournalIsOpened(t *testing.T) {
 	if after, err := s.Fingerprint(); err != nil || after == before {
 		t.Errorf("got the fingerprint %x, %v; it was %x", after, err, before)
 	}
+}
+
+func TestCommit_OpensTheJournalAgainOnlyIfItMust(t *testing.T) {
+	s, state := Shard{Dir: t.TempDir()}, State{Epoch: 5, JournalFileBytes: 2 << 20}
+	wantOpened := func(when string, want bool) {
+		before, err := s.Fingerprint()
+		check(t, err)
+		check(t, s.Commit(&state))
+		after, err := s.Fingerprint()
+		check(t, err)
+		if point := s.committedPoint(); (after != before) != want || point.Epoch <= state.Epoch || point.Log != state.Log {
+			t.Errorf("%s: opened is %t, want %t; the table has %+v", when, after != before, want, point)
+		}
+	}
+	wantOpened("at first", true)
+	state.Log = format.LogPoint{Epoch: state.Epoch, Index: 1}
+	wantOpened("in the same epoch", false)
+	state.Epoch = s.committedPoint().Epoch
+	wantOpened("in a later epoch", true)
+	check(t, os.Truncate(filepath.Join(format.JournalPath(s.Dir, 0), format.TableFile), 100))
+	wantOpened("with a torn table", true)
 }
