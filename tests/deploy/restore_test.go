@@ -29,7 +29,8 @@ func commands(t *testing.T, page, heading string) (blocks []string) {
 }
 
 // restoreOnANewHost runs the script install on two hosts. It follows the manual to set up the first and back it up. It
-// restores that backup on the second, where no broker has run, and then over the newer data of the first.
+// restores that backup on the second, where no broker has run, and then over the newer data of the first, which
+// finally gets more shards.
 func restoreOnANewHost(t *testing.T, install string) {
 	n := newNetwork(t, "mq0.example", "new")
 	old, fresh := n.hosts["mq0.example"], n.hosts["new"]
@@ -53,7 +54,9 @@ func restoreOnANewHost(t *testing.T, install string) {
 	fresh.run(install)
 	fresh.run("runuser -u mortarmq -- mortarmq doctor /var/lib/mortarmq --duration 100ms")
 	fresh.run(restore + compare)
-	old.run(moveAway + restore + compare)
+	old.run(moveAway + restore)
+	old.addShardsAlone()
+	old.run(compare)
 }
 
 // withBackupAtHome moves the manual's backup directory, because a simulated host has no private /backup.

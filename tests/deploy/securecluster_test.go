@@ -109,6 +109,7 @@ func setUpASecureCluster(t *testing.T, deb string) {
 	o.follow(clusterPage, "Transfer the leadership", nodeNames...)
 	o.diagnose()
 	o.restoreCluster()
+	o.addShards()
 
 	o.follow(usersPage, "Remove a user", nodeNames[:2]...)
 	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)

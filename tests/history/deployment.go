@@ -39,6 +39,7 @@ type deployment struct {
 type replicaGroup struct {
 	*site.Group
 	leader atomic.Int64
+	shards int
 }
 
 type node = site.Node
@@ -71,7 +72,7 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 		return nil, err
 	}
 	for _, g := range s.Groups {
-		s.groups = append(s.groups, &replicaGroup{Group: g})
+		s.groups = append(s.groups, &replicaGroup{Group: g, shards: p.shards})
 	}
 	for _, n := range s.AllNodes() {
 		n.LogPath = n.DataDir + ".log" // also if the data moves to a disk that will fail
@@ -166,7 +167,7 @@ func (s *deployment) backUp(ctx context.Context, g *replicaGroup, dir string, fl
 }
 
 // restore replaces the data of a replica group that has been killed, and starts it.
-func (s *deployment) restore(ctx context.Context, g *replicaGroup, backup string) error {
+func (s *deployment) restore(ctx context.Context, g *replicaGroup, backup string, shards int) error {
 	for _, n := range g.Nodes {
 		if err := os.Rename(n.DataDir, n.DataDir+"-before-"+filepath.Base(backup)); err != nil {
 			return err
@@ -175,6 +176,10 @@ func (s *deployment) restore(ctx context.Context, g *replicaGroup, backup string
 		if len(g.Nodes) > 1 {
 			args = append(args, "--node-id", fmt.Sprint(n.ID))
 		}
+		if shards != g.shards {
+			args = append(args, "--shards", fmt.Sprint(shards))
+			n.Config["shards"] = shards
+		}
 		if _, err := s.run(ctx, args); err != nil {
 			return err
 		}
@@ -182,6 +187,7 @@ func (s *deployment) restore(ctx context.Context, g *replicaGroup, backup string
 			return err
 		}
 	}
+	g.shards = shards
 	if err := s.awaitLeaders(ctx); err != nil || s.Controller == nil {
 		return err
 	}

@@ -187,7 +187,7 @@ func move(ctx context.Context, r *run, s *step, hold func()) error {
 	}
 	hold()
 	g.Kill()
-	return r.site.restore(ctx, g, dir)
+	return r.restore(ctx, s, dir)
 }
 
 // rollBack restores a backup after the replica group has gone on for a while.
@@ -202,7 +202,7 @@ func rollBack(ctx context.Context, r *run, s *step, hold func()) error {
 	stopped := r.rec.now()
 	// The manual has Kafka's clients restarted, since offsets are reused.
 	resume := r.suspendClients(kafkaPort)
-	err := r.site.restore(ctx, g, dir)
+	err := r.restore(ctx, s, dir)
 	rollback := check.Rollback{From: from, Stopped: stopped, To: r.rec.now(), ReplicaGroup: g.Name}
 	r.rec.update(func(h *check.History) { h.Rollbacks = append(h.Rollbacks, rollback) })
 	resume()

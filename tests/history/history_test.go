@@ -95,9 +95,12 @@ var (
 		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx") && p.imports
 	}, importedMessages, importedGaps)
 	kafkaInAMove = inProduction(func(p *Plan) bool {
-		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") &&
+		splits := func(s *step) bool {
+			return s.fault.name == "move by a final backup" && s.shardsAfter(p.shards) > p.shards
+		}
+		return p.nodes == 1 && len(p.steps) == 2 && slices.ContainsFunc(p.steps, splits) && p.partitions > 2 &&
 			p.groups[0].kind == offsetGroup
-	})
+	}, shardsSplit)
 )
 
 func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
