@@ -62,7 +62,7 @@ func throughputTable(list []*group) benchreport.Table {
 }
 
 // shardAdvice recommends the fewest shards that come within a tenth of the best rate. More shards mean more flushes
-// for the same small messages, and their number cannot change later.
+// for the same small messages, and their number can never be lowered.
 func shardAdvice(list []*group) string {
 	var counts []string
 	var rates []float64

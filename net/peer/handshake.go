@@ -213,7 +213,7 @@ func (t *Transport) checkCompatible(me Identity, other *hello) error {
 		return nil
 	case me.Cluster != other.cluster:
 		return newRefusal(refusedCluster, "node %s belongs to cluster %x, node %s to %x: check the peers' addresses and data directories; "+
-			"restored nodes need the same backup increment and cluster name",
+			"restored nodes need the same backup increment and cluster name, and the same --shards",
 			t.nodeName(other.from), other.cluster, t.nodeName(t.opt.Self), me.Cluster)
 	case me.Logs != other.logCount && me.Logs != 0 && other.logCount != 0:
 		return newRefusal(refusedLogCount, "node %s has %d logs, node %s has %d", t.nodeName(other.from), other.logCount, t.nodeName(t.opt.Self), me.Logs)
