@@ -130,6 +130,15 @@ func (c *conn) closeWithReset() {
 	_ = c.tcp.Close()
 }
 
+// abort resets the connection and cancels its request. Any goroutine may call it.
+func (c *conn) abort() {
+	if c.fetcher.hasUsedSendfile.Load() {
+		_ = c.tcp.CloseWrite() // Close alone would wait for a hung sendfile
+	}
+	c.closeWithReset()
+	c.cancel(nil)
+}
+
 func (c *conn) remoteAttr() slog.Attr { return slog.String("remote", c.tcp.RemoteAddr().String()) }
 
 // serveNextRequest reads and handles one request.

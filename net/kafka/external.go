@@ -3,13 +3,13 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/portpause"
 )
 
 // ErrExternalPort is wrapped in the error that Listen returns if it cannot listen on Options.ExternalAddr.
@@ -18,7 +18,7 @@ var ErrExternalPort = errors.New("opening the external Kafka port")
 // externalPort is a second listener, for clients on another network. It differs from the main listener only in the
 // broker addresses that its clients are told.
 type externalPort struct {
-	listener  *net.TCPListener // nil if Options.ExternalAddr is empty
+	listener  *portpause.Listener // nil if Options.ExternalAddr is empty
 	endpoints atomic.Pointer[[]endpoint]
 }
 
@@ -26,11 +26,11 @@ func (p *externalPort) open(o Options) error {
 	if err := p.setEndpoints(o); err != nil || o.ExternalAddr == "" {
 		return err
 	}
-	l, err := net.Listen("tcp", o.ExternalAddr)
+	l, err := portpause.Listen(o.ExternalAddr)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrExternalPort, err)
 	}
-	p.listener = l.(*net.TCPListener)
+	p.listener = l
 	return nil
 }
 

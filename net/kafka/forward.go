@@ -77,8 +77,10 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 				return nil, false, errOutcomeUnknown
 			}
 		}
-		// Wait for an election only if this node is connected to a majority, and so can take part in it.
-		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
+		// Wait for an election only if this node is connected to a majority, and so can take part in it. A former
+		// leader also waits until it has reopened its data, without which it cannot respond.
+		worthWaiting := reachesMajority(cluster.Peers()) || (c.View.Registry == nil && c.View.Leader >= 0)
+		waited := worthWaiting && !c.s.stranded.draining.Load() && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
 		c.RefreshView()
 		if !waited {
 			break

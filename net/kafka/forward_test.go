@@ -194,6 +194,7 @@ func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {
 		"a node is refilled":   {0, []Peer{{1, true, true}, {2, true, false}}, maxLagSamples + 1, 2, 2},
 		"a node is dead":       {0, []Peer{{1, true, true}, {2, false, true}}, 0, 2, 2},
 		"after an election":    {0, []Peer{{1, true, false}, {2, false, false}}, maxLagSamples + 1, 2, 2},
+		"just cut off":         {0, []Peer{{1, false, false}, {2, false, false}}, 0, 3, 1},
 		"cut off":              {-1, []Peer{{1, false, false}, {2, false, false}}, 0, 3, 1},
 	} {
 		c := &conn{s: &Server{opts: Options{Cluster: &fakeCluster{peers: tc.peers}}}}

@@ -231,8 +231,16 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 	if len(req.CoordinatorKeys) > maxRequestTopics {
 		return nil
 	}
-	if req.CoordinatorType == transactionKeyType {
+	// kafka-go sends version 0. If its lookup fails, it tries once to leave its group and then forgets its member id,
+	// so the group would wait for that member's session to expire. The wait outlasts an election or portPauseGrace.
+	if req.CoordinatorType == transactionKeyType || req.Version == 0 {
 		c.AwaitLeader()
+	}
+	// The leader has removed an isolated follower from the broker list. If librdkafka began a join here, that list
+	// would cancel the join's Metadata request, which librdkafka does not repeat.
+	if req.CoordinatorType == groupKeyType && req.Version > 0 && c.s.isIsolatedFollower(&c.View) {
+		c.View.Leader = -1
+		c.s.stranded.noteClient(&c.View)
 	}
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	if req.Version < 4 {

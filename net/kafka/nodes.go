@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
 )
@@ -113,6 +114,9 @@ type brokerSnapshot struct {
 func (c *conn) snapshotBrokers() brokerSnapshot {
 	layout := c.s.homeLink.Layout(c.Context, &c.View, c.viaExternalPort)
 	offline, lagging := c.s.unavailableNodes(c.View.Leader)
+	// A node that knows no leader or reaches no peer lists all brokers. It may be the one that is cut off, and its
+	// clients may still reach the others.
+	listsAll := c.View.Leader < 0 || c.s.isIsolated()
 	p := brokerSnapshot{offline: offline, layout: layout}
 	for _, n := range c.advertisedEndpoints() {
 		p.replicas = append(p.replicas, n.id)
@@ -120,13 +124,20 @@ func (c *conn) snapshotBrokers() brokerSnapshot {
 		if online && !slices.Contains(lagging, n.id) {
 			p.inSync = append(p.inSync, n.id)
 		}
-		// A node that knows no leader lists all brokers. It may be the one that is cut off, and its clients may still
-		// reach the others.
-		if online || c.View.Leader < 0 {
+		if online || listsAll {
 			p.brokers = append(p.brokers, n)
 		}
 	}
 	return p
+}
+
+func (s *Server) isIsolated() bool {
+	return s.opts.Cluster != nil && !reachesMajority(s.opts.Cluster.Peers())
+}
+
+// isIsolatedFollower reports whether this node has lost both peers, but still names the leader until its lease ends.
+func (s *Server) isIsolatedFollower(v *engine.View) bool {
+	return v.Leader >= 0 && !v.Writable && s.isIsolated()
 }
 
 // SetNodes replaces Options.Nodes. Clients learn the new addresses with their next metadata request.

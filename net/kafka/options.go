@@ -45,6 +45,9 @@ type Options struct {
 	Nodes []Node
 	// Cluster is nil for a standalone broker.
 	Cluster Cluster
+	// CutOff, if set, reports whether this node knows no leader although the other nodes may have one. The server then
+	// closes its ports for some seconds at a time, so that clients try those nodes. It also does so during a refill.
+	CutOff func() bool
 	// DataDir is the directory in which a cluster node records that its replica group has joined a Kafka cluster of
 	// several replica groups. If it is empty, the record is kept only in memory.
 	DataDir string

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/portpause"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
@@ -25,7 +26,7 @@ type Server struct {
 	opts         Options
 	endpoints    atomic.Pointer[[]endpoint]
 	routes       map[int16]route
-	listener     *net.TCPListener
+	listener     *portpause.Listener
 	externalPort externalPort
 	ctx          context.Context
 	cancel       context.CancelFunc
@@ -42,6 +43,7 @@ type Server struct {
 	lagTracker lagTracker
 	racks      *rackDirectory
 	roleCache  roleCache
+	stranded   strandedClients
 
 	electionGate electionGate
 
@@ -70,11 +72,11 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := net.Listen("tcp", o.Addr)
+	l, err := portpause.Listen(o.Addr)
 	if err != nil {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
-	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{},
+	s := &Server{opts: o, listener: l, conns: map[*conn]struct{}{},
 		maxConns: defaultMaxConnections, memory: newMemoryBudgets(o.Memory)}
 	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -106,6 +108,9 @@ func Listen(o Options) (*Server, error) {
 		s.goroutines.Go(s.runWatchdog)
 		s.goroutines.Go(func() { s.lagTracker.run(s.ctx, o.Cluster) })
 		s.goroutines.Go(func() { s.racks.run(s.ctx, nodes) })
+	}
+	if o.CutOff != nil {
+		s.goroutines.Go(func() { s.stranded.run(s.ctx, s) })
 	}
 	return s, nil
 }
@@ -151,9 +156,9 @@ func (s *Server) eachConn(f func(*conn)) {
 	}
 }
 
-func (s *Server) accept(l *net.TCPListener) {
+func (s *Server) accept(l *portpause.Listener) {
 	for {
-		tcp, err := l.AcceptTCP()
+		tcp, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -164,9 +169,10 @@ func (s *Server) accept(l *net.TCPListener) {
 			continue
 		}
 		s.evictIfFull()
-		c := newConn(s, tcp)
+		c := newConn(s, tcp.(*net.TCPConn))
 		c.viaExternalPort = l == s.externalPort.listener
-		if s.opts.Broker.View().Refilling || !s.admitConn(c) {
+		if view := s.opts.Broker.View(); view.Refilling || !s.admitConn(c) {
+			s.stranded.noteClient(&view)
 			c.cancel(nil)
 			c.closeWithReset()
 			continue

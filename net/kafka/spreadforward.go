@@ -73,7 +73,14 @@ func (c *conn) encodeEnvelope(frame []byte) []byte {
 // relayIfNeeded forwards a request to the leader, or to another replica group if this one cannot serve it. If relayed
 // is false and err is nil, this node must serve the request itself.
 func (c *conn) relayIfNeeded(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
+	c.s.stranded.noteRequest(kmsg.Key(h.key), &c.View)
 	kind := c.forwardModeOf(kmsg.Key(h.key))
+	if kind == notForwarded && kmsg.Key(h.key) == kmsg.FindCoordinator && h.version == 0 {
+		// Wait for a leader that responds, because kafka-go must not be sent to a failed one; see findCoordinator.
+		// Whatever the result, this node then responds itself, with the address for the client's port.
+		_, _, _ = c.forwardToLeader(h, forwardedRead, frame)
+		return nil, false, nil
+	}
 	response, relayed, err = c.forwardToLeader(h, kind, frame)
 	s := api.KafkaClusterMembership(&c.View)
 	switch {
@@ -88,6 +95,7 @@ func (c *conn) relayIfNeeded(h requestHeader, frame []byte) (response []byte, re
 		if response, relayed = c.forwardToOtherMembers(s, frame); relayed {
 			return response, true, nil
 		}
+		c.s.stranded.noteClient(&c.View)
 	}
 	if s.IsSecondary() && !forwardedBySecondaries[kmsg.Key(h.key)] && kind == forwardedRead {
 		return nil, false, errDataIncomplete // this node knows no broker that could serve the client

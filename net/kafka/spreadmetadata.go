@@ -41,7 +41,7 @@ func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []h
 // addressOf returns the address to advertise for an endpoint. If a standalone broker has no advertised address, the
 // result is the host from its entry in the member list and the port of l. The local address of the client's connection
 // cannot be used, because the client may be connected to another replica group.
-func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.Address {
+func addressOf(n endpoint, own *kafkahome.Member, l net.Listener) homelink.Address {
 	if n.host != "" {
 		return homelink.Address{Host: n.host, Port: n.port}
 	}

@@ -130,10 +130,7 @@ func (s *Server) probeDiskIfReadsHang() {
 // closeAbandoned resets the connection, so the client treats its remaining requests as having an unknown outcome. The
 // connection keeps its memory and its slot until the engine has finished those requests.
 func (c *conn) closeAbandoned() {
-	if c.fetcher.hasUsedSendfile.Load() {
-		_ = c.tcp.CloseWrite() // Close alone would wait for a hung sendfile
-	}
-	c.closeWithReset()
+	c.abort()
 	c.s.warnRateLimited(logevent.KafkaRequestAbandoned,
 		"Kafka connection closed: a request is stuck, and this node does not lead", c.remoteAttr())
 }

@@ -40,12 +40,13 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		return addrs
 	}
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
+	relay := &relayCheck{source: b.source, secure: secure}
 	var server *admin.Server
 	api := httpapi.New(httpapi.Options{
 		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
-		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report,
+		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report, CutOff: relay.isCutOff,
 		LatencySource: httpapi.LatencySource{Counters: b.source.latencyCounters, Registry: b.source.Registry},
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}

@@ -43,7 +43,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 	}
 	if b.node != nil {
 		o.Nodes, o.Cluster = kafkaNodes(c), kafkaCluster{b.node.transport}
-		o.DataDir = c.DataDir
+		o.DataDir, o.CutOff = c.DataDir, b.node.isCutOff
 	}
 	b.useRack(&o)
 	if o.Addr == config.Auto {

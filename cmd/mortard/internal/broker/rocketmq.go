@@ -50,6 +50,10 @@ func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure.Server(), TLSOptional: c.TLSOptional, Logger: b.log,
 		Memory: b.source.memory.gateways,
 	}
+	if b.node != nil {
+		relay := &relayCheck{source: b.source, secure: secure}
+		o.Leaderless, o.CutOff = b.node.isLeaderless, relay.isCutOff
+	}
 	if auto {
 		o.Addr = autoRocketMQAddr
 	}

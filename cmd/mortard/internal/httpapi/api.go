@@ -43,6 +43,8 @@ type Options struct {
 	Gate   *Gate
 	// Dial connects to the broker or its cluster on behalf of the HTTP client at remote.
 	Dial func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
+	// CutOff, if set, reports whether Dial cannot reach a leader that the other nodes may have.
+	CutOff func() bool
 	// Memory has the budgets of requests. nil gives the API its own.
 	Memory *gateway.Memory
 	// MemoryReport describes this node's memory.

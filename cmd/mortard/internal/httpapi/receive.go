@@ -21,6 +21,8 @@ const (
 	maxGatherTime = 100 * time.Millisecond
 )
 
+var errCutOff = errors.New("this node cannot reach a leader: try another node")
+
 type receiveInput struct {
 	GroupPath
 	Max     int `query:"max" minimum:"1" maximum:"100" default:"1" doc:"The most messages to return"`
@@ -62,6 +64,10 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err != nil {
 		gateway.Release(messages)
 		return out, err
+	}
+	// An empty response would keep the caller polling here while its messages wait on the other nodes.
+	if len(messages) == 0 && a.opts.CutOff != nil && a.opts.CutOff() {
+		return out, errCutOff
 	}
 	if len(messages) > 1 {
 		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)

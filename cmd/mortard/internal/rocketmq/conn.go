@@ -33,6 +33,7 @@ type listener struct {
 	counters        *counters
 	log             *warnings
 	limit, open     atomic.Int64
+	conns           sync.Map // the keys are the open *conn
 	unauthenticated connlimit.Evictable
 	unread          connlimit.Shares
 	memory          *gateway.Memory
@@ -84,8 +85,15 @@ func (l *listener) Accept() (net.Conn, error) {
 		c.cancelCloseOnStop = context.AfterFunc(l.accepting, func() { _ = tcp.Close() })
 		l.counters.accepted.Add(1)
 		l.open.Add(1)
+		l.conns.Store(c, nil)
 		l.unauthenticated.Add(c, c.remote)
 		return c, nil
+	}
+}
+
+func (l *listener) disconnectAll() {
+	for c := range l.conns.Range {
+		_ = c.(*conn).Close()
 	}
 }
 
@@ -164,6 +172,7 @@ func (c *conn) Close() error {
 		c.cancelCloseOnStop()
 		c.unread.close()
 		c.listener.unauthenticated.Remove(c)
+		c.listener.conns.Delete(c)
 		c.listener.open.Add(-1)
 	})
 	return c.Conn.Close()

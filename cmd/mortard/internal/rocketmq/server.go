@@ -29,6 +29,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/portpause"
 )
 
 const (
@@ -60,6 +61,9 @@ type Options struct {
 	Memory *gateway.Memory
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error
+	// Leaderless reports whether this node knows no leader. CutOff reports whether, in addition, Dial cannot reach one
+	// that the other nodes may have. Both are nil on a standalone broker.
+	Leaderless, CutOff func() bool
 	// Now returns the broker's time.
 	Now func() time.Time
 	// MaxAttempts is the broker's delivery_max_attempts.
@@ -86,7 +90,7 @@ type Server struct {
 
 // Listen opens the port and serves it until Shutdown.
 func Listen(o Options) (*Server, error) {
-	tcp, err := net.Listen("tcp", o.Addr)
+	tcp, err := portpause.Listen(o.Addr)
 	if err != nil {
 		return nil, fmt.Errorf("opening the RocketMQ port: %w", err)
 	}
@@ -117,6 +121,9 @@ func Listen(o Options) (*Server, error) {
 		defer close(s.served)
 		_ = s.grpc.Serve(s.listener) // the listener fails only when Shutdown closes it
 	}()
+	if o.CutOff != nil {
+		go newPauser(tcp, s.listener, &o).Run(stopping)
+	}
 	return s, nil
 }
 
