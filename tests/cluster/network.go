@@ -13,11 +13,12 @@ import (
 
 // Network is what lies between the nodes of a cluster: each connection from one to another goes through it, and it loses or delays
 // what flows in one direction, as a broken switch or a firewall does. It needs no privileges. The connections themselves stay
-// open: nobody is told that nothing arrives.
+// open, unless Reset is called: nobody is told that nothing arrives.
 type Network struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed with each change
 	lost    [harness.ClusterSize][harness.ClusterSize]bool
+	reset   [harness.ClusterSize][harness.ClusterSize]bool
 	delay   [harness.ClusterSize][harness.ClusterSize]time.Duration
 	// refusedShards is indexed by the lower node, which dials, then by the higher one and the shard.
 	refusedShards [harness.ClusterSize][harness.ClusterSize][peerwire.MaxLogLinks]bool
@@ -74,6 +75,21 @@ func (n *Network) Close() error {
 func (n *Network) Lose(from, to int, lost bool) {
 	n.change(func() { n.lost[from][to] = lost })
 }
+
+// Reset starts or stops resetting the connections between two nodes, both open and new ones.
+func (n *Network) Reset(a, b int, reset bool) {
+	n.change(func() { n.reset[a][b], n.reset[b][a] = reset, reset })
+}
+
+// resets reports whether the connections through d are reset, and returns a channel that the next change closes.
+func (n *Network) resets(d *door) (reset bool, changed <-chan struct{}) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.reset[d.from][d.to], n.changed
+}
+
+// resetOnClose makes Close send a TCP reset.
+func resetOnClose(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) }
 
 // Delay has what from sends to to arrive later by d.
 func (n *Network) Delay(from, to int, d time.Duration) {
@@ -133,6 +149,11 @@ func (n *Network) accept(d *door) {
 		}
 		go func() {
 			defer in.Close()
+			reset, changed := n.resets(d)
+			if reset {
+				resetOnClose(in)
+				return
+			}
 			n.mu.Lock()
 			target := d.target
 			n.mu.Unlock()
@@ -144,10 +165,17 @@ func (n *Network) accept(d *door) {
 			ended := make(chan struct{}, 2)
 			go n.carry(in, out, d.from, d.to, ended)
 			go n.carry(out, in, d.to, d.from, ended)
-			select {
-			case <-ended:
-			case <-n.done:
+			for ; !reset; reset, changed = n.resets(d) {
+				select {
+				case <-changed:
+				case <-ended:
+					return
+				case <-n.done:
+					return
+				}
 			}
+			resetOnClose(in)
+			resetOnClose(out)
 		}()
 	}
 }
