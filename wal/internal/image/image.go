@@ -5,7 +5,6 @@
 package image
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +14,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/mortarmq/mortarmq/ring"
-	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
@@ -104,52 +101,6 @@ func (s Shard) Commit(state *State) error {
 		return err
 	}
 	return dirs.sync()
-}
-
-// startJournal creates the journal if needed and appends a START round above the state's epoch, for the checkpoint
-// table to refer to. It keeps the round of an earlier Commit if it can, because opening a journal reads its files, and
-// the last Commit of a move runs while writes are paused.
-func (s Shard) startJournal(state *State) (point format.JournalPoint, err error) {
-	if earlier := s.committedPoint(); earlier.Epoch > state.Epoch {
-		earlier.Log = state.Log
-		return earlier, nil
-	}
-	err = withDisk(func(disk diskio.Waiter, pool *ring.Pool) error {
-		options := journal.JournalOptions{Dir: format.JournalPath(s.Dir, s.Journal), ID: s.Journal, FileBytes: state.JournalFileBytes, Pool: pool}
-		j, _, err := journal.Recover(disk, options, journal.Replay{
-			Above: func() format.Epoch { return state.Epoch },
-			Round: func(r *journal.Round) error {
-				if !r.Start {
-					return errors.New("the journal holds a broker's records")
-				}
-				return nil
-			},
-		})
-		if err != nil {
-			return err
-		}
-		point = format.JournalPoint{Epoch: j.Epoch(), Round: j.Flushed(), Commit: j.Flushed(), Log: state.Log}
-		return j.Close(disk)
-	})
-	return point, err
-}
-
-// committedPoint returns the START round of an earlier Commit, which was durable before its table was written. It
-// returns zero if that table is missing, torn or a broker's, or if the journal has lost a file.
-func (s Shard) committedPoint() format.JournalPoint {
-	dir := os.DirFS(format.JournalPath(s.Dir, s.Journal))
-	files, _ := fs.Glob(dir, "*"+journal.Suffix) // fails only for a malformed pattern
-	_, markErr := fs.Stat(dir, journal.MarkName)
-	slots, err := fs.ReadFile(dir, format.TableFile)
-	if err != nil || markErr != nil || len(files) != journal.DefaultMinFiles {
-		return format.JournalPoint{}
-	}
-	first, second := slots[:len(slots)/2], slots[len(slots)/2:]
-	table, ok, _ := format.DecodeTable(first, s.Journal)
-	if !ok || table.Generation != 1 || !bytes.Equal(first, second) {
-		return format.JournalPoint{}
-	}
-	return table.Point
 }
 
 // snapshotLog is the ledger or the metadata log with the snapshot that replaces it.

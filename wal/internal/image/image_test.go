@@ -116,3 +116,30 @@ func TestCommit_OpensTheJournalAgainOnlyIfItMust(t *testing.T) {
 	check(t, os.Truncate(filepath.Join(format.JournalPath(s.Dir, 0), format.TableFile), 100))
 	wantOpened("with a torn table", true)
 }
+
+func TestCommit_ReportsADamagedJournalOfAnEarlierCommit(t *testing.T) {
+	flipAt := func(offset int) func(string) error {
+		return func(path string) error {
+			b, err := os.ReadFile(path)
+			check(t, err)
+			b[offset] ^= 1
+			return os.WriteFile(path, b, 0o600)
+		}
+	}
+	for name, damage := range map[string]func(path string) error{
+		"truncated": func(path string) error { return os.Truncate(path, 1<<20) },
+		"removed":   os.Remove,
+		"header":    flipAt(20),
+		"round":     flipAt(4096 + 20),
+	} {
+		s, state := Shard{Dir: t.TempDir()}, State{Epoch: 5, JournalFileBytes: 2 << 20}
+		check(t, s.Commit(&state))
+		dir := format.JournalPath(s.Dir, 0)
+		check(t, damage(filepath.Join(dir, "journal-000001.mmj")))
+		if err := s.Commit(&state); err == nil || !strings.Contains(err.Error(), "remove "+dir) {
+			t.Errorf("%s: got %v", name, err)
+		}
+		check(t, os.RemoveAll(dir))
+		check(t, s.Commit(&state))
+	}
+}
