@@ -182,16 +182,16 @@ const (
 )
 
 // commitsStalled reports whether a log has committed nothing for a long time, although both followers respond and have
-// free space. That happens, for example, when the network drops large packets. The followers would then renew this
-// leader's lease forever, although they might be able to commit under another leader.
+// free space for it. That happens when its connections are cut, or the network drops large packets. The followers would
+// then renew this leader's lease forever, although they might be able to commit under another leader.
 func (n *Node) commitsStalled() bool {
-	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt || n.diskSpace.Full {
+	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt {
 		return false
 	}
 	since := time.Duration(0) // when the last follower joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.joinedAsFollower || p.standing != Voter || p.diskSpace.Full || n.now-p.lastHeardAt > n.cfg.Lease {
+		if !p.joinedAsFollower || p.standing != Voter || n.now-p.lastHeardAt > n.cfg.Lease {
 			return false
 		}
 		since = max(since, p.joinedAt)
@@ -200,10 +200,16 @@ func (n *Node) commitsStalled() bool {
 			return false // it is still catching up, and could not lead
 		}
 	}
-	return slices.ContainsFunc(n.leadership.logProgress, func(s leaderLogProgress) bool {
-		return s.awaitingCommit &&
-			n.now-max(s.awaitingCommitSince, since) >= stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout
-	})
+	for log, s := range n.leadership.logProgress {
+		if !s.awaitingCommit || n.now-max(s.awaitingCommitSince, since) < stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout {
+			continue
+		}
+		isFull := func(p peerState) bool { return spaceOfLog(log, p.devices, p.diskSpace).Full }
+		if !spaceOfLog(log, n.devices, n.diskSpace).Full && !slices.ContainsFunc(n.peers, isFull) {
+			return true
+		}
+	}
+	return false
 }
 
 // sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.

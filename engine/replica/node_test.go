@@ -573,6 +573,37 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 	}
 }
 
+func TestNode_OnlyItsOwnFullDeviceExplainsAStalledLog(t *testing.T) {
+	const stalledLog = 0
+	for fullLog := range 2 {
+		s := newNodeRig(t, formed(4))
+		s.campaign()
+		s.recv(2, Message{Kind: KindPromise, Epoch: 5, Ends: slices.Clone(s.ends)})
+		s.progress(1, 0)
+		s.do(func(now time.Duration) {
+			s.n.Progress(now, 1-stalledLog, &Progress{Epoch: 5, Leading: true, Last: 1, Commit: 1})
+		})
+		s.advanceTime(DefaultHeartbeat)
+		for _, m := range s.sent(KindInstall) {
+			s.recv(m.To, Message{
+				Kind: KindInstallAck, Epoch: 5, Session: m.Message.Session, Instance: Instance(m.To), Standing: Voter,
+				Ends: make([]End, 2),
+			})
+		}
+		full := Space{Full: true}
+		devices := []DeviceSpace{{full, []int{fullLog}}, {Space{Room: 1 << 30}, []int{1 - fullLog}}}
+		for end := s.now + time.Minute; s.now < end && s.n.role == leader; s.advanceTime(50 * time.Millisecond) {
+			s.ack(2, Voter)
+			s.recv(3, Message{
+				Kind: KindHeartbeatAck, Epoch: 5, Sent: s.now, Instance: 3, Standing: Voter, Space: full, Devices: devices,
+			})
+		}
+		if resigned := s.saw(EventMuffled); resigned != (fullLog != stalledLog) {
+			t.Errorf("with the device of log %d full, resigned is %t", fullLog, resigned)
+		}
+	}
+}
+
 func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 	s := newNodeRig(t, formed(4))
 	s.lead()

@@ -293,7 +293,7 @@ var eventNames = [...]string{
 	EventAllSuspect: "no node with an intact journal tail could lead; continuing with the remaining data, and the newest acknowledged messages may be missing",
 	EventGivesWay:   "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
 	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",
-	EventMuffled:    "peers respond but nothing commits; stepping down (check the network for loss of large packets)",
+	EventMuffled:    "peers respond but nothing commits; stepping down (check the shards' connections, and the network for loss of large packets)",
 	EventTransfer:   "transferring leadership on request",
 	EventUnfit:      "this node is unfit to lead; transferring leadership",
 }

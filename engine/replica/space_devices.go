@@ -33,6 +33,16 @@ func (r LogRoom) equal(other LogRoom) bool {
 // SetSpace still describes the fullest. The node keeps devices, which must not change afterwards.
 func (n *Node) SetDevices(devices []DeviceSpace) { n.devices = devices }
 
+// spaceOfLog returns the space of the device that holds a log, or fullest if devices does not say which that is.
+func spaceOfLog(log int, devices []DeviceSpace, fullest Space) Space {
+	for _, d := range devices {
+		if slices.Contains(d.Logs, log) {
+			return d.Space
+		}
+	}
+	return fullest
+}
+
 // roomByLog returns the state of each log, or nil if no follower has reported several devices.
 func roomByLog(peers []peerState, now time.Duration, cfg *Config) []LogRoom {
 	if !slices.ContainsFunc(peers, func(p peerState) bool { return len(p.devices) > 0 }) {

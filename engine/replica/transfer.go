@@ -24,7 +24,7 @@ var (
 	ErrNomineeSuspect  = errors.New("is recovering from a damaged journal and does not vote yet")
 	ErrNomineeBehind   = errors.New("is too far behind the leader")
 	ErrNomineeFull     = errors.New("has a nearly full disk")
-	ErrNomineeDeclines = errors.New("cannot stand for election: it is stopping, or its disk is stalled or damaged")
+	ErrNomineeDeclines = errors.New("cannot stand for election: it is stopping, it has just resigned, or its disk is stalled or damaged")
 )
 
 // chosenSuccessor is a leader's choice of a successor. The zero value is none.

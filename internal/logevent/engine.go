@@ -3,7 +3,7 @@ package logevent
 // Events of elections and the quorum.
 var (
 	AllSuspect             = define("cluster.all_suspect", "No node with an intact journal tail could lead. The newest acknowledged messages may be missing; republish them if you can, and check the disks.")
-	CommitStalled          = define("cluster.commit_stalled", "The leader stepped down because nothing commits although its peers respond. Check the network for loss of large packets, such as an MTU mismatch.")
+	CommitStalled          = define("cluster.commit_stalled", "The leader stepped down because nothing commits although its peers respond. Check its health for a shard without a connection, and the network for loss of large packets, such as an MTU mismatch.")
 	ContinuingAlone        = define("cluster.continuing_alone", "The peers setting lists only this node, so it took a new cluster id. Its data is no longer replicated.")
 	DamagedLeaderTransfers = define("cluster.damaged_leader_transfer", "The leader has damaged files and transfers leadership to a node with intact copies. Check its disk.")
 	Elected                = define("cluster.elected", "The node won an election. It serves once it has fetched any missing rounds.")
