@@ -56,7 +56,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != site.Mortard() {
 		first := others(last)[0]
-		for _, version := range []string{"version=8", "version=9"} {
+		for _, version := range []string{"version=9", "version=10"} {
 			if !logged(t, r, first, "peer connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}
