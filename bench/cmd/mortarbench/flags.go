@@ -24,7 +24,7 @@ Examples:
   make bench PEERS=kafka            against Apache Kafka, which needs Java; about 10 minutes
   make bench ROWS=tail PEERS=kafka  the long run for tail latency; under 40 minutes
   make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 6 minutes
-  make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 5 minutes
+  make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
   make bench ROWS=publish-1k PROFILE=1
                                     one row, with pprof files
   make bench ARGS=--quick           a rough run in about a minute
