@@ -10,6 +10,8 @@ var (
 		"could take the broker beyond it. The record says what to change.")
 	MemoryLimitExceeded = define("memory.limit_exceeded", "Topics, groups, ids and connections alone need more than "+
 		"the limit leaves for the heap. The broker goes beyond the limit, and a container may be killed.")
+	MemoryCreationRefused = define("memory.creation_refused", "A topic, partition, group or member was refused "+
+		"because it does not fit in memory. Delete unused ones, or raise the limit. It is logged at most once a minute.")
 	KafkaClientStalled = define("kafka.client_stalled", "A Kafka connection was closed because its client had "+
 		"stopped in the middle of a request or response: for 30 s, or for 10 s while others waited for its memory.")
 )

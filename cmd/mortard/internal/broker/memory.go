@@ -19,12 +19,14 @@ import (
 type memory struct {
 	*memlimit.Governor
 	gateways *gateway.Memory
+	headroom *memlimit.HeadroomMeter
 	log      *slog.Logger
 }
 
 func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory {
 	plan := c.MemoryPlan()
 	m := &memory{Governor: memlimit.Govern(ctx, plan, log), log: log}
+	m.headroom = memlimit.MeasureHeadroom(ctx, m.Governor)
 	// A session is its caller's connection, and a limit that the user did not set refuses no connection.
 	sessions := budget.Fixed
 	if plan.Source == memlimit.FromSetting {
