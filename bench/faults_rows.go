@@ -67,11 +67,3 @@ func (f *fault) defaultRounds() int {
 
 // checkDiskStalls returns an error if this machine cannot stall a disk.
 var checkDiskStalls = sync.OnceValue(stalldisk.Supported)
-
-// checkSupported returns an error that says why this machine cannot run the row.
-func (r *row) checkSupported() error {
-	if r.fault == nil || r.fault.kind != diskStall {
-		return nil
-	}
-	return checkDiskStalls()
-}

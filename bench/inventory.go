@@ -26,6 +26,7 @@ var rowInventory = []inventoryEntry{
 	{"sustained-1k", "One producer, for 1.25 times the kernel's limit of dirty pages."},
 	{"single-1k", "One publish at a time."},
 	{"publish-1k-far delivery-2000-far", "The client receives everything 2 ms late."},
+	{"remote-*", "One producer at full speed, or a cached backlog, over a TCP round trip of 10 ms. It needs root."},
 	{"cluster-1k-far", "cluster-1k with a proxy that adds at least 1 ms each way between nodes."},
 	{"delivery-* cluster-delivery-*", "A fixed rate, with a consumer group, on one node or three."},
 	{"tail-*", "The same in long turns, for the highest percentiles. ROWS=tail selects these."},

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/bench/internal/delayline"
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
@@ -71,6 +72,8 @@ type host struct {
 	model bool
 	// network is set if shaped links connect the nodes.
 	network *shapedlink.Network
+	// line is opened for the first remote row.
+	line *delayline.Line
 	// failed is set when a trial fails. The host is then stopped after the row.
 	failed bool
 	// backlogs has, by row, the stored messages that all of a cluster's systems read.
@@ -212,6 +215,9 @@ func (h *host) stop() error {
 func (h *host) cleanUp() (err error) {
 	if h.network != nil {
 		err = h.network.Close()
+	}
+	if h.line != nil {
+		err = errors.Join(err, h.line.Close())
 	}
 	for _, disk := range h.disks {
 		err = errors.Join(err, disk.Close())

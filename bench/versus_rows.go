@@ -25,6 +25,8 @@ type row struct {
 	partitions, nodes int
 	// roundTrip is added between the clients and the broker, and peerRoundTrip between the nodes.
 	roundTrip, peerRoundTrip time.Duration
+	// remote puts a delay line between the clients and the broker.
+	remote bool
 	// turnLength, if set, is the default where no plan has the row.
 	turnLength time.Duration
 	// extra rows run only by name or by plan.
@@ -124,7 +126,7 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, deployedRows(), neighborRows(), crowdRows(), tailRows(1), []*row{
+	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
@@ -152,6 +154,18 @@ func versusRows() []*row {
 		r.systems = withBase(r.systems)
 	}
 	return rows
+}
+
+// checkSupported returns an error that says why this machine cannot run the row.
+func (r *row) checkSupported() error {
+	switch {
+	case r.remote:
+		return checkDelayLines()
+	case r.fault != nil && r.fault.kind == diskStall:
+		return checkDiskStalls()
+	default:
+		return nil
+	}
 }
 
 func rowNames(keep func(*row) bool) (names []string) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench/internal/delayline"
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 )
 
@@ -183,6 +184,12 @@ func (a *arena) prepare(ctx context.Context, e *entrant) (outcome string, err er
 	viaKafka := e.system.name == releaseFranzSystem || e.system.name == releaseJavaSystem
 	if viaKafka && e.host.kafkaAddr == "" {
 		return "", fmt.Errorf("%w: the base has no Kafka listener", errSkipped)
+	}
+	if e.row.remote && e.host.line == nil {
+		e.host.line, err = delayline.Open(remoteRoundTrip)
+		if err != nil {
+			return "", err
+		}
 	}
 	e.client = e.system.client(e.host, e.row)
 	err = e.host.use(ctx, func(ctx context.Context) error {

@@ -150,14 +150,14 @@ func floorClient(h *host, _ *row) load.Client { return load.NewFloor(h.floor.add
 
 func goClient(batches bool) func(*host, *row) load.Client {
 	return func(h *host, r *row) load.Client {
-		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, RoundTrip: r.roundTrip, TLS: h.tls})
+		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, Dial: h.dialer(r), TLS: h.tls})
 	}
 }
 
 func franzClient(configs map[string]string) func(*host, *row) load.Client {
 	return func(h *host, r *row) load.Client {
 		return load.NewFranz(load.FranzOptions{Addr: h.kafkaAddr, Replicas: max(r.nodes, 1), Configs: configs,
-			Assignment: h.assignment, RoundTrip: r.roundTrip})
+			Assignment: h.assignment, Dial: h.dialer(r)})
 	}
 }
 

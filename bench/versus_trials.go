@@ -278,7 +278,7 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 	if job.Size < kib {
 		bytes /= 2
 	}
-	if e.host.isRocketMQ() {
+	if e.host.isRocketMQ() || e.row.remote {
 		bytes /= 4
 	}
 	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.host.jvm != nil {

@@ -13,9 +13,12 @@ const (
 	delayedReadBytes = 256 << 10
 )
 
+// DialFunc opens a connection, like net.Dialer.DialContext.
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
 // Dial returns a dialer whose connections have a longer round trip, because all that they receive is held back for that
 // long. The delay is above TCP, so it tests a protocol's pipelining but not its socket buffers.
-func Dial(roundTrip time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+func Dial(roundTrip time.Duration) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		if err != nil {

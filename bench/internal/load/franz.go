@@ -33,9 +33,9 @@ type FranzOptions struct {
 	Configs  map[string]string
 	// Assignment, if set, replaces Replicas with the ids of the brokers that hold each partition. The first leads.
 	Assignment []int32
-	// RoundTrip is added to every connection; see [Dial].
-	RoundTrip time.Duration
-	// TLS excludes RoundTrip.
+	// Dial, if set, opens every connection.
+	Dial DialFunc
+	// TLS excludes Dial.
 	TLS *tls.Config
 }
 
@@ -46,8 +46,8 @@ func NewFranz(o FranzOptions) Library { return Library{franz(o)} }
 type franz FranzOptions
 
 func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
-	if f.RoundTrip > 0 {
-		opts = append(opts, kgo.Dialer(Dial(f.RoundTrip)))
+	if f.Dial != nil {
+		opts = append(opts, kgo.Dialer(f.Dial))
 	}
 	if f.TLS != nil {
 		opts = append(opts, kgo.DialTLSConfig(f.TLS))

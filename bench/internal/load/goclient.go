@@ -20,9 +20,9 @@ type GoOptions struct {
 	Addr string
 	// Batches selects SendBatchFunc and RunBatch instead of SendFunc and Run.
 	Batches bool
-	// RoundTrip is added to every connection; see [Dial].
-	RoundTrip time.Duration
-	TLS       *tls.Config
+	// Dial, if set, opens every connection.
+	Dial DialFunc
+	TLS  *tls.Config
 	// Shared, if set, is used by all producers and consumers instead of a client for each.
 	Shared *client.Client
 	// Consumer, if set, replaces the options that a job's consumers would get.
@@ -39,8 +39,8 @@ func (g goClient) dial(ctx context.Context) (*client.Client, error) {
 		return g.Shared, nil
 	}
 	var opts []client.Option
-	if g.RoundTrip > 0 {
-		opts = append(opts, client.WithDialer(Dial(g.RoundTrip)))
+	if g.Dial != nil {
+		opts = append(opts, client.WithDialer(g.Dial))
 	}
 	if g.TLS != nil {
 		opts = append(opts, client.WithTLS(g.TLS))
