@@ -78,12 +78,17 @@ type scene struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	admin  *client.Client
+	meters []*meter // by node
 }
 
 func newScene(t *testing.T, f *site.Fixture) *scene {
 	f.AwaitFeatures()
 	ctx, cancel := context.WithCancel(site.Context(t))
-	return &scene{f, t, ctx, cancel, site.Dial(t, f.Addrs())}
+	s := &scene{Fixture: f, t: t, ctx: ctx, cancel: cancel, admin: site.Dial(t, f.Addrs())}
+	for _, n := range f.Nodes {
+		s.meters = append(s.meters, startMeter(t, n))
+	}
+	return s
 }
 
 // createTopic creates a topic with one partition, and a work queue for each of the groups.
@@ -203,17 +208,16 @@ func (s *scene) report(node int) (m admin.Memory) {
 func (s *scene) expectWithinLimit(limit int64) (waits uint64) {
 	check(s.t, s.Crashed())
 	for id := range s.Nodes {
-		usage, err := s.Node(id).Usage()
-		check(s.t, err)
+		peak := s.meters[id].sample()
 		m, text := s.report(id), new(strings.Builder)
 		for _, b := range m.Budgets {
 			if waits += b.Waits; b.Waits > 0 {
 				fmt.Fprintf(text, " %s %d", b.Name, b.Waits)
 			}
 		}
-		s.t.Logf("node %d: the peak is %d of %d MiB; waits:%s", id, usage.PeakRSS>>20, m.LimitBytes>>20, text)
-		if m.LimitBytes != limit || m.Warning != "" || usage.PeakRSS > limit {
-			s.t.Errorf("node %d: the peak is %d bytes, want at most %d: %+v", id, usage.PeakRSS, limit, m)
+		s.t.Logf("node %d: the peak is %v of %d MiB; waits:%s", id, peak, m.LimitBytes>>20, text)
+		if m.LimitBytes != limit || m.Warning != "" || peak.resident > limit {
+			s.t.Errorf("node %d: the peak is %d bytes, want at most %d: %+v", id, peak.resident, limit, m)
 		}
 		metrics := s.Metrics(id)
 		if n := metrics.Sum("mortarmq_kafka_stalled_total") + metrics.Sum("mortarmq_network_slow_closed_total"); n > 0 {

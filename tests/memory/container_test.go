@@ -1,0 +1,110 @@
+package memory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+const containerBytes = 512 * mib
+
+// A container is a broker with every listener in a cgroup of 512 MiB, and a crowd of its clients.
+type container struct {
+	*scene
+	dialTLS dialFunc
+
+	// crowdCtx ends when the crowd leaves.
+	crowdCtx context.Context
+	endCrowd context.CancelFunc
+	members  sync.WaitGroup
+	// served and refused count requests.
+	served, refused atomic.Int64
+	failed          atomic.Bool
+}
+
+// startContainer starts a broker for a crowd on the port. It checks the peak when the test ends.
+func startContainer(t *testing.T, p port) *container {
+	options := everyListener(1, site.Config{})
+	options.WebSocket = true
+	c := new(container)
+	if p.name == "tls" {
+		c.dialTLS = offerTLS(t, options.Config)
+	}
+	c.scene = newScene(t, startInCgroups(t, options, containerBytes))
+	c.crowdCtx, c.endCrowd = context.WithCancel(c.ctx)
+	go func(killed <-chan struct{}) {
+		select {
+		case <-killed:
+			c.cancel() // stock clients would retry for minutes
+		case <-c.crowdCtx.Done():
+		}
+	}(c.Broker().Exited())
+	t.Cleanup(func() {
+		c.dismissCrowd()
+		peak := c.meters[0].sample()
+		t.Logf("the peak is %v; %d served, %d refused", peak, c.served.Load(), c.refused.Load())
+		if peak.total > containerBytes {
+			t.Errorf("the broker and its sockets exceed %d MiB", containerBytes/mib)
+		}
+	})
+	return c
+}
+
+// record counts the outcome of a request, and reports whether it was served. An error must be a clear refusal.
+func (c *container) record(err error) (served bool) {
+	switch {
+	case c.crowdCtx.Err() != nil:
+		return false
+	case err == nil:
+		c.served.Add(1)
+	case errors.Is(err, errRefused):
+		if c.refused.Add(1) == 1 {
+			c.t.Log(err)
+		}
+	case !c.failed.Swap(true):
+		c.t.Errorf("neither served nor clearly refused: %v", err)
+	}
+	return err == nil
+}
+
+// connect opens up to n connections, one after another. It stops at the first refusal.
+func (c *container) connect(p port, n int) (conns []rawConn) {
+	for range n {
+		conn, err := p.connect(c.crowdCtx, c)
+		if err != nil {
+			c.record(err)
+			break
+		}
+		conns = append(conns, conn)
+	}
+	if len(conns) == 0 || c.t.Failed() {
+		c.t.Fatalf("%d connections are open", len(conns))
+	}
+	return conns
+}
+
+// awaitResponses waits until n requests have been served or refused, and at least one served.
+func (c *container) awaitResponses(n int) {
+	await.Until(c.t, "the crowd is served", func() error {
+		served, refused := c.served.Load(), c.refused.Load()
+		err := fmt.Errorf("of %d requests, %d are served and %d refused", n, served, refused)
+		if c.failed.Load() || c.ctx.Err() != nil {
+			return await.Permanent(err)
+		} else if served == 0 || served+refused < int64(n) {
+			return err
+		}
+		return nil
+	})
+}
+
+// dismissCrowd closes the crowd's connections.
+func (c *container) dismissCrowd() {
+	c.endCrowd()
+	c.members.Wait()
+}
