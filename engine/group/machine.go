@@ -85,13 +85,12 @@ type member struct {
 
 // partitionState is the ownership of one partition. A broadcast group has one for each pair of member and partition.
 type partitionState struct {
-	partition uint16
-
 	owner                  uint64
 	indexInOwnerPartitions int // index in member.ownedPartitions
 	ownershipEpoch         uint64
 	// targetOwner is the member that should own the partition. If owner is another member, a handover is in progress.
 	targetOwner uint64
+	partition   uint16
 	// assignConfirmed means that the owner has confirmed the ASSIGN, so delivery may run.
 	assignConfirmed bool
 	// awaitingNewOwner means that the owner has given the partition up, has timed out or is leaving. The next batch of
@@ -100,11 +99,8 @@ type partitionState struct {
 	// isTimedOutRevokeCopy marks a value in member.timedOutRevokes. Such a copy does not describe the partition's real
 	// ownership. It only carries the REVOKE that the former owner has yet to confirm.
 	isTimedOutRevokeCopy bool
-	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
-	pendingNotice   protocol.Notice
-	noticeDeadline  time.Duration
-	resendNoticeAt  time.Duration
-	noticeHeapIndex int // 1-based position in Machine.partitionsByNoticeTime; 0 if absent
+	// pendingNotice is the unconfirmed ASSIGN or REVOKE, or nil.
+	pendingNotice *pendingNotice
 }
 
 // joinRequest is a Join that is not committed yet.

@@ -44,9 +44,9 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 		m.sendNotice(now, mb.timedOutRevokes[number], fx)
 	}
 	for _, p := range mb.sortedOwnedPartitions() {
-		if p.pendingNotice.NoticeID != 0 {
+		if p.pendingNotice != nil {
 			if p.pendingNotice.Kind == protocol.NoticeAssign {
-				p.noticeDeadline = now + AssignTimeout
+				p.pendingNotice.deadline = now + AssignTimeout
 				// A member that was loaded from the log may have confirmed this ASSIGN before the restart, and may be
 				// consuming already. Resume delivery to it at once. If it had not confirmed, no harm is done: the
 				// notice reaches it before the first message.
@@ -57,7 +57,7 @@ func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
 		if p.assignConfirmed {
 			fx.add(Effect{Kind: Install, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
-			if p.pendingNotice.Kind == protocol.NoticeRevoke && p.pendingNotice.NoticeID != 0 {
+			if p.awaitsRevoke() {
 				fx.add(Effect{Kind: Drain, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
 					OwnershipEpoch: p.ownershipEpoch})
 			}

@@ -673,10 +673,14 @@ func (m *model) checkIndexes() {
 		if p.owner != 0 && !p.isTimedOutRevokeCopy {
 			owned--
 		}
-		if (p.pendingNotice.NoticeID != 0) != (p.noticeHeapIndex != 0) || (p.noticeHeapIndex != 0 && (x.partitionsByNoticeTime[p.noticeHeapIndex-1] != p || x.partitionByNoticeID[p.pendingNotice.NoticeID] != p)) {
+		if n := p.pendingNotice; n != nil &&
+			(n.heapIndex == 0 || x.partitionsByNoticeTime[n.heapIndex-1] != p ||
+				x.partitionByNoticeID[n.NoticeID] != p) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
-		noticed += min(p.noticeHeapIndex, 1)
+		if p.pendingNotice != nil {
+			noticed++
+		}
 	}
 	if owned != 0 || noticed != len(x.partitionsByNoticeTime) || noticed != len(x.partitionByNoticeID) {
 		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.partitionsByNoticeTime), len(x.partitionByNoticeID))
@@ -703,7 +707,7 @@ func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 		}
 	}
 	for p := range m.allPartitionStates() {
-		if p.pendingNotice.NoticeID != 0 && early(min(p.noticeDeadline, p.resendNoticeAt)) {
+		if p.pendingNotice != nil && early(min(p.pendingNotice.deadline, p.pendingNotice.resendAt)) {
 			return false
 		}
 	}

@@ -40,9 +40,9 @@ func (m *model) checkTimers(ev *Event) {
 	}
 	for id, r := range m.timers.deadlines {
 		switch p := m.m.partitionStates[r.partition]; {
-		case p.pendingNotice.NoticeID == id && m.now <= r.deadline:
+		case p.pendingNotice != nil && p.pendingNotice.NoticeID == id && m.now <= r.deadline:
 			continue
-		case p.pendingNotice.NoticeID == id:
+		case p.pendingNotice != nil && p.pendingNotice.NoticeID == id:
 			m.fail("%+v is still waiting at %v", r, m.now)
 		case ev.Kind == Confirm && ev.Ack.NoticeID == id:
 			if ev.Ack.Result == protocol.ControlError {
@@ -65,7 +65,7 @@ func (m *model) checkTimers(ev *Event) {
 
 func (m *model) noteRevocations() {
 	for _, p := range m.m.partitionStates {
-		if p.pendingNotice.Kind != protocol.NoticeRevoke {
+		if !p.awaitsRevoke() {
 			continue
 		}
 		if _, known := m.timers.deadlines[p.pendingNotice.NoticeID]; !known {

@@ -6,22 +6,34 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// pendingNotice is a notice that its member has not confirmed, with its timers.
+type pendingNotice struct {
+	protocol.Notice
+	deadline, resendAt time.Duration
+	heapIndex          int // 1-based position in Machine.partitionsByNoticeTime; 0 if absent
+}
+
+// awaitsRevoke reports whether the partition has an unconfirmed REVOKE.
+func (p *partitionState) awaitsRevoke() bool {
+	return p.pendingNotice != nil && p.pendingNotice.Kind == protocol.NoticeRevoke
+}
+
 // setPendingNotice creates a notice for the partition's current owner, replacing any older one, and starts its timers.
 // It does not send it; see sendNotice.
 func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind protocol.NoticeKind) {
 	m.dropNotice(p)
 	m.lastNoticeID++
-	p.pendingNotice = protocol.Notice{
+	p.pendingNotice = &pendingNotice{Notice: protocol.Notice{
 		NoticeID: m.lastNoticeID, Kind: kind, GroupID: m.opts.Group, TopicID: m.opts.Topic, Partition: p.partition,
 		MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch, OwnershipEpoch: p.ownershipEpoch,
 		MemberID: p.owner,
-	}
+	}}
 	m.partitionByNoticeID[p.pendingNotice.NoticeID] = p
-	p.noticeDeadline = now + AssignTimeout
+	p.pendingNotice.deadline = now + AssignTimeout
 	if kind == protocol.NoticeRevoke {
-		p.noticeDeadline = now + m.opts.Handover + RevokeTimeout
+		p.pendingNotice.deadline = now + m.opts.Handover + RevokeTimeout
 	}
-	p.resendNoticeAt = now + NoticeRepeat
+	p.pendingNotice.resendAt = now + NoticeRepeat
 	m.partitionsByNoticeTime.insertOrUpdate(p)
 	m.wakeNoLaterThan(p.nextResendOrTimeout())
 }
@@ -38,20 +50,20 @@ func (m *Machine) Noticed(id uint64) (session uint64) {
 }
 
 func (m *Machine) dropNotice(p *partitionState) {
-	if p.pendingNotice.NoticeID != 0 {
+	if p.pendingNotice != nil {
 		delete(m.partitionByNoticeID, p.pendingNotice.NoticeID)
-		p.pendingNotice = protocol.Notice{}
 		m.partitionsByNoticeTime.remove(p)
+		p.pendingNotice = nil
 	}
 }
 
 // sendNotice sends the partition's notice if its owner has a connection, and in any case schedules the next resend.
 func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) {
-	p.resendNoticeAt = now + NoticeRepeat
+	p.pendingNotice.resendAt = now + NoticeRepeat
 	m.partitionsByNoticeTime.insertOrUpdate(p)
 	m.wakeNoLaterThan(p.nextResendOrTimeout())
 	if mb := m.memberByID(p.owner); mb != nil && mb.sessionID != 0 {
-		fx.add(Effect{Kind: Send, Session: mb.sessionID, Member: mb.id, Notice: p.pendingNotice})
+		fx.add(Effect{Kind: Send, Session: mb.sessionID, Member: mb.id, Notice: p.pendingNotice.Notice})
 	}
 }
 
@@ -60,7 +72,7 @@ func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) 
 func (m *Machine) resendOrTimeOutNotice(now time.Duration, p *partitionState, fx *Effects) {
 	mb := m.memberByID(p.owner)
 	switch {
-	case p.noticeDeadline > now:
+	case p.pendingNotice.deadline > now:
 		m.sendNotice(now, p, fx)
 	case p.pendingNotice.Kind == protocol.NoticeRevoke:
 		m.forceRevoke(now, p, fx)
@@ -94,7 +106,7 @@ func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 // partition's state into member.timedOutRevokes, so that the REVOKE is resent until the member confirms it. Otherwise a
 // disconnected member would rejoin believing that it still owns the partition.
 func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
-	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.memberByID(p.owner)
+	notice, epoch, mb := p.pendingNotice.Notice, p.ownershipEpoch, m.memberByID(p.owner)
 	m.releasePartition(p, fx)
 	if mb == nil {
 		return
@@ -107,7 +119,7 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 		m.dropNotice(old)
 	}
 	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, isTimedOutRevokeCopy: true,
-		pendingNotice: notice, noticeDeadline: noDeadline, resendNoticeAt: now + NoticeRepeat}
+		pendingNotice: &pendingNotice{Notice: notice, deadline: noDeadline, resendAt: now + NoticeRepeat}}
 	mb.timedOutRevokes[p.partition] = q
 	m.partitionByNoticeID[notice.NoticeID] = q
 	m.partitionsByNoticeTime.insertOrUpdate(q)
@@ -129,7 +141,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	if p == nil {
 		return
 	}
-	n, a := &p.pendingNotice, &ev.Ack
+	n, a := p.pendingNotice, &ev.Ack
 	if n.MemberID != mb.id || a.Kind != n.Kind || a.GroupID != n.GroupID || a.MembershipEpoch != n.MembershipEpoch ||
 		a.AssignmentEpoch != n.AssignmentEpoch || a.OwnershipEpoch != n.OwnershipEpoch {
 		return

@@ -297,7 +297,7 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 		if p.owner == 0 || p.awaitingNewOwner || p.targetOwner == 0 || p.targetOwner == p.owner {
 			continue
 		}
-		if p.pendingNotice.NoticeID != 0 && p.pendingNotice.Kind == protocol.NoticeRevoke {
+		if p.awaitsRevoke() {
 			continue
 		}
 		m.setPendingNotice(now, p, protocol.NoticeRevoke)

@@ -6,6 +6,13 @@ import (
 	"time"
 )
 
+const (
+	// minFreeEventQueues is how many empty event queues are kept, whatever they were used for.
+	minFreeEventQueues = 1024
+	// Removed cursors are freed once they exceed 1/removedCursorsDivisor of all.
+	removedCursorsDivisor = 512
+)
+
 // Book is the ledger's in-memory state for one journal: the cursors of all consumer groups on the journal's partitions,
 // and a set of key-value tables.
 type Book struct {
@@ -13,14 +20,13 @@ type Book struct {
 	// gateway's lease expires, that does not count as a failed attempt.
 	Hosted func(group uint16, member uint64) bool
 
-	clock
+	sharedState
 	cursors               map[cursorMapKey]*Cursor
 	cursorCountByGroup    map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
 	cursorList            []*Cursor      // for iteration; sorted by key after compactAndSortCursors
 	removedCursorsInList  int            // removed cursors that are still in cursorList
 	cursorListUnsorted    bool           // cursorList is out of order
 	jitterSource          Source
-	openLimits            *Room         // limits the open messages; shared with other books
 	cursorsByWakeTime     cursorHeap    // by when a lease or a failed message next needs attention
 	cursorsByDeferralTime cursorHeap    // by the due time of the next deferred message
 	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
@@ -31,9 +37,19 @@ type Book struct {
 	packedTables          packedTables
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
 	snapshotSectionSizeHint int
+}
 
+// sharedState is the part of a book that the components of its cursors use.
+type sharedState struct {
+	clock
+	openLimits *Room // limits the open messages; shared with other books
 	// endedLeases collects the leases that have ended since the last call of TakeEnded.
 	endedLeases []EndedLeases
+
+	// noRetries and noSpans stay empty. Most cursors never have a retry or a span, so they point to these until
+	// retryQueues.ensureHeaps or Cursor.ensureSpans gives them their own.
+	noRetries retryHeaps
+	noSpans   delayedSpans
 }
 
 // clock says how to interpret the times that a book stores for its open messages.
@@ -63,7 +79,7 @@ func NewBook(source Source, room *Room) *Book {
 	}
 	return &Book{
 		cursors: make(map[cursorMapKey]*Cursor), cursorCountByGroup: make(map[uint32]int),
-		jitterSource: source, openLimits: room, defaultOpts: DefaultOptions(),
+		jitterSource: source, sharedState: sharedState{openLimits: room}, defaultOpts: DefaultOptions(),
 		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packedTables: newPackedTables(),
 	}
 }
@@ -85,8 +101,7 @@ func (b *Book) Cursors() []*Cursor {
 // order, which needs no sort.
 func (b *Book) compactAndSortCursors() {
 	if b.removedCursorsInList > 0 {
-		b.cursorList = slices.DeleteFunc(b.cursorList, func(c *Cursor) bool { return c.removed })
-		b.removedCursorsInList = 0
+		b.dropRemovedCursors()
 	}
 	if b.cursorListUnsorted {
 		slices.SortFunc(b.cursorList, func(x, y *Cursor) int { return x.key.Compare(y.key) })
@@ -94,11 +109,16 @@ func (b *Book) compactAndSortCursors() {
 	}
 }
 
+func (b *Book) dropRemovedCursors() {
+	b.cursorList = slices.DeleteFunc(b.cursorList, func(c *Cursor) bool { return c.removed })
+	b.removedCursorsInList = 0
+}
+
 // Open creates the cursor of k, which must not exist, and queues the START item that records its creation. The cursor's
 // first message is floor+1. The cursor retains the pointer opts.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
-	c.opts, c.openSet.opts = opts, opts
+	c.openSet.opts = opts
 	c.openSet.initialAckFloor, c.openSet.nextFresh, c.lastCommittedSeq = floor, floor+1, floor
 	c.Seek(floor)
 	return c
@@ -108,7 +128,7 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // and whenever the group's settings change. A new MaxAttempts takes effect for a message when that message next fails,
 // or at Restore.
 func (c *Cursor) Configure(opts *Options) {
-	c.opts, c.openSet.opts = opts, opts
+	c.openSet.opts = opts
 	if c.book.replayFinished {
 		c.retries.applyNewOptions()
 		c.book.cursorsByWakeTime.setOrRemove(c, 0) // the next Tick recomputes the cursor's timers
@@ -129,11 +149,9 @@ func (b *Book) insertCursor(k Key) *Cursor {
 	if b.Cursor(k) != nil {
 		panic("ledger: a second cursor for " + k.String()) // a bug in the delivery loop, which must check Cursor first
 	}
-	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
-	c.openSet = openSet{nextFresh: 1, groupID: k.Group, opts: c.opts, clock: &b.clock, openLimits: b.openLimits,
-		endedLeases: &b.endedLeases}
-	c.retries, c.delayedSpans =
-		retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, bookState: &b.sharedSpanState}
+	c := &Cursor{key: k, book: b, delayedSpans: &b.noSpans, nextLeaseExpiry: never}
+	c.openSet = openSet{nextFresh: 1, groupID: k.Group, opts: &b.defaultOpts, sharedState: &b.sharedState}
+	c.retries = retryQueues{openSet: &c.openSet, retryHeaps: &b.noRetries}
 	b.cursors[k.mapKey()] = c
 	b.cursorCountByGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
@@ -161,9 +179,6 @@ func (b *Book) removeCursor(c *Cursor) {
 		delete(b.cursorCountByGroup, uint32(c.key.Group))
 	}
 	b.removedCursorsInList++
-	if b.removedCursorsInList > len(b.cursorList)/2 {
-		b.compactAndSortCursors()
-	}
 }
 
 func (b *Book) allocEventQueue(c *Cursor) *eventQueue {
@@ -213,15 +228,19 @@ func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
 	}
 	taken := 0
 	for _, q := range b.pendingEventQueues {
+		// Creating or deleting groups takes a queue for every cursor, far more than their traffic may ever need.
+		reusable := !(q.startQueued || q.forgetQueued) || len(b.freeEventQueues) < minFreeEventQueues
 		if !w.drainQueue(q) {
 			break
 		}
 		taken++
 		q.cursor.eventQueue, q.cursor = nil, nil
-		q.reset()
-		b.freeEventQueues = append(b.freeEventQueues, q)
+		if reusable {
+			q.reset()
+			b.freeEventQueues = append(b.freeEventQueues, q)
+		}
 	}
-	b.pendingEventQueues = dropFront(b.pendingEventQueues, taken)
+	b.pendingEventQueues = slices.Delete(b.pendingEventQueues, 0, taken)
 	if len(w.buf) == len(dst)+1 {
 		return dst
 	}
@@ -245,6 +264,9 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 		if err := b.applyItem(&it, now, fx); err != nil {
 			return fmt.Errorf("%w: %s item of %s: %w", ErrRecord, it.Kind, it.Key, err)
 		}
+	}
+	if b.removedCursorsInList > len(b.cursorList)/removedCursorsDivisor {
+		b.dropRemovedCursors()
 	}
 	if b.replayFinished {
 		b.openLimits.wakeWaiters(fx)
@@ -300,7 +322,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.openSet.removeFinishedEntries()
-		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.opts.ByKey || c.keyOrder != nil ||
+		if it.Kind == KindDrop || wasSkipping || c.openSet.opts.Ordered || c.openSet.opts.ByKey || c.keyOrder != nil ||
 			len(c.retries.suspectOrSetAsideHeap) > 0 {
 			fx.markReady(c)
 			if b.replayFinished {
@@ -363,7 +385,7 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 // lease. The expiry does not count if no member held the lease (see NoMember). It does not count if holder is a gateway
 // either: a gateway renews its leases for as long as it runs, so an expiry says nothing about the message.
 func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
-	if c.opts.Shared && holder == NoMember {
+	if c.openSet.opts.Shared && holder == NoMember {
 		return false
 	}
 	return b.Hosted == nil || !b.Hosted(c.key.Group, holder)
@@ -375,7 +397,7 @@ func (b *Book) clearCursor(c *Cursor) {
 	b.savedLeaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
 	c.openSet.removeAll()
 	c.retries.reset()
-	c.delayedSpans.reset()
+	c.dropSpans()
 	c.keyOrder = nil
 }
 

@@ -29,6 +29,6 @@ func (r *retryQueues) postponeDeferred(by, realNow time.Duration) {
 		}
 		left--
 		e.dueAt = roundUpDeadline(min(e.dueAt+by, realNow+time.Duration(e.delayMs)*time.Millisecond))
-		r.deferredHeap.Push(retryItem{e.dueAt, e.seq})
+		r.ensureHeaps().deferredHeap.Push(retryItem{e.dueAt, e.seq})
 	}
 }

@@ -8,16 +8,17 @@ import (
 )
 
 // Cursor is the state of one consumer group on one partition. It belongs to a Book.
+//
+// A broker can have millions, so state that few of them need is allocated on first use.
 type Cursor struct {
 	key  Key
 	book *Book
-	opts *Options
 
 	openSet      openSet
 	retries      retryQueues
-	delayedSpans delayedSpans
-	keyOrder     *keyChains  // for order per key; nil until a message is opened
-	eventQueue   *eventQueue // events for the next record, nil if none
+	delayedSpans *delayedSpans // call ensureSpans before adding to it
+	keyOrder     *keyChains    // for order per key; nil until a message is opened
+	eventQueue   *eventQueue   // events for the next record, nil if none
 
 	lastCommittedSeq Sequence // the partition's last committed message, as the delivery loop reported it
 	pendingSkipEnd   Sequence // where the cursor continues once a queued skip commits; 0 if none
@@ -33,10 +34,10 @@ type Cursor struct {
 	removed                 bool          // a FORGET is committed, and the book has removed the cursor
 	openLimitHit            bool          // delivery has stopped because too many messages are open
 	deferLimitHit           bool          // delivery has stopped because too many messages are deferred
-	pendingStartForgetCount int           // STARTs and FORGETs that are queued or proposed
+	pendingStartForgetCount int32         // STARTs and FORGETs that are queued or proposed
 
-	// heapSlots holds the cursor's key and position in each cursorHeap.
-	heapSlots [numHeapKinds]heapSlot
+	// heapIndexes holds the cursor's 1-based position in each cursorHeap, or 0 if it is not in that heap.
+	heapIndexes [numHeapKinds]int32
 }
 
 // Counts holds numbers of finished messages, by the way in which they were finished.
@@ -197,7 +198,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayedSpans.holdsOldestOfOrderedGroup() {
 		return 0, 0, false
 	}
-	if c.retries.offerSuspectsOnly {
+	if c.openSet.offerSuspectsOnly {
 		if e := c.retries.firstSuspect(); e != nil && e.dueAt <= now {
 			return e.seq, e.failedAttempts + 1, true
 		}
@@ -212,7 +213,8 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 			return 0, 0, false
 		}
 	}
-	if c.openSet.nextFresh > c.lastCommittedSeq || c.pendingSkipEnd != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
+	if c.openSet.nextFresh > c.lastCommittedSeq || c.pendingSkipEnd != 0 ||
+		(c.openSet.opts.Ordered && c.openSet.openCount > 0) ||
 		c.keyOrder.blocksNewMessages() {
 		return 0, 0, false
 	}
@@ -236,7 +238,7 @@ func (c *Cursor) markReadyIfUnblocked(fx *Effects) {
 // leased or deferred. If only the limit that all cursors share (Room) is in the way, it also registers the cursor to be
 // woken when capacity becomes free.
 func (c *Cursor) checkCapacityOrAddWaiter(s messageState) bool {
-	q, count, limit := c.book.openLimits.quotaFor(s), c.openSet.nonDeferredCount(), c.opts.MaxOpen
+	q, count, limit := c.book.openLimits.quotaFor(s), c.openSet.nonDeferredCount(), c.openSet.opts.MaxOpen
 	if s == deferred {
 		count, limit = int(c.openSet.countByState[deferred]), MaxDeferred
 	}
@@ -283,7 +285,7 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 
 // Take delivers seq, which Peek has just returned: it starts the message's lease and queues its DELIVER.
 func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
-	until := roundUpDeadline(now + c.opts.Lease)
+	until := roundUpDeadline(now + c.openSet.opts.Lease)
 	var pos uint64
 	if seq == c.openSet.nextFresh {
 		c.openSet.nextFresh++
@@ -296,8 +298,8 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		if e.failedAttempts > 0 {
 			c.redeliveryCount++
 		}
-		if c.opts.isSuspect(e) {
-			c.retries.lastDeliveredSuspect = seq
+		if c.openSet.opts.isSuspect(e) {
+			c.retries.ensureHeaps().lastDeliveredSuspect = seq
 		} else if c.retries.lastDeliveredSuspect == seq {
 			c.retries.lastDeliveredSuspect = 0 // the group's settings have changed, so it is no suspect message
 		}
@@ -305,7 +307,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		c.openSet.setState(pos, leased)
 		c.book.rearmTimers(c, now)
 	}
-	if c.opts.Shared {
+	if c.openSet.opts.Shared {
 		c.openSet.setLeaseHolder(pos, c.openSet.owner.Member)
 	}
 	c.deliveryCount++
@@ -325,7 +327,7 @@ func (c *Cursor) Ack(
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if cumulative && c.opts.Shared {
+	if cumulative && c.openSet.opts.Shared {
 		return UnknownDelivery
 	}
 	if cumulative {
@@ -334,7 +336,7 @@ func (c *Cursor) Ack(
 			end++
 		}
 		if progress {
-			return c.openSet.renewLeasesUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
+			return c.openSet.renewLeasesUpTo(end, delivery, roundUpDeadline(now+c.openSet.opts.Lease))
 		}
 		return c.openSet.ackUpTo(end, delivery, c.ensureEventQueue)
 	}
@@ -344,7 +346,7 @@ func (c *Cursor) Ack(
 	}
 	if progress {
 		e := c.openSet.entryAt(pos)
-		e.dueAt = max(e.dueAt, roundUpDeadline(now+c.opts.Lease)) // the group's lease may have become shorter
+		e.dueAt = max(e.dueAt, roundUpDeadline(now+c.openSet.opts.Lease)) // the group's lease may have become shorter
 		return Renewed
 	}
 	c.openSet.setState(pos, acking)
@@ -584,7 +586,7 @@ func (c *Cursor) Truncate(last Sequence) {
 // DELIVER may have to precede those of the later messages.
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	pos, ok := c.openSet.find(seq)
-	if !ok || !c.openSet.entryAt(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
+	if !ok || !c.openSet.entryAt(pos).state.awaitsDueTime() || !c.Recorded() || c.openSet.opts.Ordered ||
 		seq >= c.openSet.firstUncommittedDeliverSeq {
 		return false
 	}
@@ -608,10 +610,10 @@ const useGroupBackoff time.Duration = math.MinInt64
 // counts from now, but the retry is not delivered before that item is committed.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
 	if delay == useGroupBackoff {
-		delay = c.opts.retryDelay(int(c.openSet.entryAt(pos).failedAttempts)+1, c.book.jitterSource)
+		delay = c.openSet.opts.retryDelay(int(c.openSet.entryAt(pos).failedAttempts)+1, c.book.jitterSource)
 	}
-	if c.opts.MaxAge > 0 {
-		delay = min(delay, c.opts.MaxAge+time.Millisecond)
+	if c.openSet.opts.MaxAge > 0 {
+		delay = min(delay, c.openSet.opts.MaxAge+time.Millisecond)
 	}
 	c.openSet.setState(pos, failing)
 	e := c.openSet.entryAt(pos)

@@ -32,12 +32,6 @@ const (
 	numHeapKinds
 )
 
-// heapSlot is a cursor's key and position in one cursorHeap.
-type heapSlot struct {
-	key   time.Duration // a time or a number of messages, depending on the heapKind
-	index int           // 1-based; 0 if the cursor is not in the heap
-}
-
 // cursorHeap is a min-heap of cursors. Each cursor stores its position, so it can be updated or removed without a
 // search.
 type cursorHeap struct {
@@ -45,14 +39,15 @@ type cursorHeap struct {
 	items container.Heap[cursorHeapItem]
 }
 
-// cursorHeapItem is a cursor with its slot for one heap.
+// cursorHeapItem is a cursor with its key for one heap.
 type cursorHeapItem struct {
+	key    time.Duration // a time or a number of messages, depending on the heapKind
 	cursor *Cursor
-	*heapSlot
+	index  *int32 // points into cursor.heapIndexes
 }
 
 func (p cursorHeapItem) Before(o cursorHeapItem) bool { return p.key < o.key }
-func (p cursorHeapItem) Moved(index int)              { p.index = index }
+func (p cursorHeapItem) Moved(index int)              { *p.index = int32(index) }
 
 // minKey returns the smallest key, or never if the heap is empty.
 func (o *cursorHeap) minKey() time.Duration {
@@ -64,24 +59,22 @@ func (o *cursorHeap) minKey() time.Duration {
 
 // setOrRemove inserts c into the heap or updates its key. If key is the constant never, it removes c instead.
 func (o *cursorHeap) setOrRemove(c *Cursor, key time.Duration) {
-	p := &c.heapSlots[o.kind]
-	switch {
-	case key == never && p.index == 0, key == p.key && p.index > 0:
+	switch at := int(c.heapIndexes[o.kind]) - 1; {
+	case key == never && at < 0:
 	case key == never:
-		o.items.Remove(p.index - 1)
-		*p = heapSlot{}
-	case p.index == 0:
-		p.key = key
-		o.items.Push(cursorHeapItem{c, p})
-	default:
-		p.key = key
-		o.items.Fix(p.index - 1)
+		o.items.Remove(at)
+		c.heapIndexes[o.kind] = 0
+	case at < 0:
+		o.items.Push(cursorHeapItem{key, c, &c.heapIndexes[o.kind]})
+	case key != o.items[at].key:
+		o.items[at].key = key
+		o.items.Fix(at)
 	}
 }
 
 // lowerKey inserts c or lowers its key. Unlike setOrRemove, it leaves a smaller key unchanged.
 func (o *cursorHeap) lowerKey(c *Cursor, key time.Duration) {
-	if p := c.heapSlots[o.kind]; p.index == 0 || key < p.key {
+	if index := c.heapIndexes[o.kind]; index == 0 || key < o.items[index-1].key {
 		o.setOrRemove(c, key)
 	}
 }

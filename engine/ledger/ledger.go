@@ -247,6 +247,7 @@ type Effects struct {
 
 // Reset empties the effects and keeps their memory.
 func (fx *Effects) Reset() {
+	clear(fx.Ready) // or removed cursors would stay in memory
 	fx.Ready = fx.Ready[:0]
 	fx.Exhausted = fx.Exhausted[:0]
 	fx.Parked = fx.Parked[:0]

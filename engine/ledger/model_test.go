@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -593,8 +594,10 @@ func wouldOffer(c *Cursor, now time.Duration) bool {
 	if e := c.retries.nextEntryToOffer(); e != nil && c.book.dueTime(e) <= now {
 		return true
 	}
-	return c.openSet.nextFresh <= c.lastCommittedSeq && c.pendingSkipEnd == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
-		c.openSet.nonDeferredCount() < min(c.opts.MaxOpen, c.book.openLimits.nonDeferredQuota.cursorLimit(c.opts.MaxOpen))
+	return c.openSet.nextFresh <= c.lastCommittedSeq && c.pendingSkipEnd == 0 &&
+		(!c.openSet.opts.Ordered || c.openSet.openCount == 0) &&
+		c.openSet.nonDeferredCount() <
+			min(c.openSet.opts.MaxOpen, c.book.openLimits.nonDeferredQuota.cursorLimit(c.openSet.opts.MaxOpen))
 }
 
 func (w *simulation) checkNumbers(s *cursorModel) {
@@ -645,6 +648,9 @@ func (w *simulation) checkWindow(s *cursorModel) {
 	c, win := s.c, &s.c.openSet
 	var counts [droppingDeadLettered + 1]int32
 	retries := map[retryItem]bool{}
+	if !reflect.ValueOf(&c.book.noRetries).Elem().IsZero() || !reflect.ValueOf(&c.book.noSpans).Elem().IsZero() {
+		w.fatalf("a cursor has written to the empty state that all share")
+	}
 	for _, h := range []retryHeap{c.retries.waitingHeap, c.retries.suspectOrSetAsideHeap, c.retries.deferredHeap} {
 		for i, r := range h {
 			if retries[r] = true; i > 0 && r.Before(h[(i-1)/2]) {
@@ -683,8 +689,9 @@ func (w *simulation) checkWindow(s *cursorModel) {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.countByState, counts, len(c.retries.waitingHeap))
 	}
 	for _, o := range []*cursorHeap{&w.book.cursorsByWakeTime, &w.book.cursorsByDeferralTime, &w.room.nonDeferredQuota.waitingCursors, &w.room.deferredQuota.waitingCursors} {
-		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || (p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1]))) {
-			w.fatalf("%v: the order %d is none at %d", s.key, o.kind, p.index)
+		if index := c.heapIndexes[o.kind]; index > 0 &&
+			(o.items[index-1].cursor != c || (index > 1 && o.items[index-1].Before(o.items[index/2-1]))) {
+			w.fatalf("%v: the order %d is none at %d", s.key, o.kind, index)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Seque
 	switch {
 	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return ObstacleDelay, 0
-	case c.opts.Ordered && w.openCount > 0:
+	case c.openSet.opts.Ordered && w.openCount > 0:
 		e := w.entryAt(w.head)
 		return obstacleOf(w, e, now), e.seq
 	case fresh && !c.openLimitHit && !c.deferLimitHit && !c.keyOrder.blocksNewMessages():

@@ -7,20 +7,20 @@ import "time"
 type openSet struct {
 	window
 	countByState    [droppingDeadLettered + 1]int32 // open entries by state
-	initialAckFloor Sequence                        // the ack floor at the cursor's last START
-	nextFresh       Sequence                        // the first message that the cursor has not reached
+	groupID         uint16
+	mayHaveDeferred bool // an open message may have been deferred, even if it is due by now
+	// offerSuspectsOnly makes Peek return only suspect messages. SelectForSuspects sets it, and Select clears it.
+	offerSuspectsOnly bool
+	initialAckFloor   Sequence // the ack floor at the cursor's last START
+	nextFresh         Sequence // the first message that the cursor has not reached
 	// firstUncommittedDeliverSeq is, after Restore, the first sequence that no committed item has opened or skipped.
 	firstUncommittedDeliverSeq Sequence
 	uncommittedGapLength       uint64 // sequences that Cursor.Pass has skipped, and whose FILTER is not committed
 	owner                      Owner  // the member that new leases are given to
-	groupID                    uint16
-	mayHaveDeferred            bool // an open message may have been deferred, even if it is due by now
 
+	*sharedState
 	opts                 *Options
-	clock                *clock
-	openLimits           *Room          // the book's limit on open messages
-	endedLeases          *[]EndedLeases // points to Book.endedLeases
-	externalLeaseCounter Counter        // may be nil; see CountLeasesIn
+	externalLeaseCounter Counter // may be nil; see CountLeasesIn
 }
 
 // appendMessage adds e to the window as the newest open message.

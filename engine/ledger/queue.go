@@ -76,8 +76,8 @@ func (q *eventQueue) reset() {
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 	return q.startQueued || q.forgetQueued ||
 		len(q.droppedRanges)+len(q.failures)+len(q.failuresWithText)+len(q.exhaustedEvents) > 0 ||
-		len(q.leaseRowsToSave) > 0 || (len(q.passedGaps) > 0 && c.opts.ByKey) ||
-		(len(q.ackedRanges)+len(q.filteredRanges) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
+		len(q.leaseRowsToSave) > 0 || (len(q.passedGaps) > 0 && c.openSet.opts.ByKey) ||
+		(len(q.ackedRanges)+len(q.filteredRanges) > 0 && (c.openSet.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.ackedRanges) > 0 && len(c.retries.suspectOrSetAsideHeap) > 0) ||
 		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))
 }

@@ -364,7 +364,7 @@ func (w *recordWriter) putUint32(v uint32) { w.buf = binary.BigEndian.AppendUint
 // drainQueue moves the events of q into the record, in the order in which they must be applied, and reports whether all
 // of them fit. The rest stay queued for the next record.
 func (w *recordWriter) drainQueue(q *eventQueue) bool {
-	k, opts := q.cursor.key, q.cursor.opts
+	k, opts := q.cursor.key, q.cursor.openSet.opts
 	if q.startQueued {
 		if w.elementsThatFit(maxItemHeaderBytes+8+len(q.encodedSeekKeepingItems), 0) == 0 {
 			return false

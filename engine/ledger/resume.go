@@ -9,7 +9,7 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.pendingSkipEnd == 0 &&
+	if c.openSet.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.pendingSkipEnd == 0 &&
 		!c.delayedSpans.holdsOldestOfOrderedGroup() &&
 		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommittedSeq) {
 		c.CloseSpan()

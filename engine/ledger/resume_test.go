@@ -33,7 +33,7 @@ func TestHosted_AnExpiredLeaseUsesNoAttempt(t *testing.T) {
 	b := rigWithKeys(t, "a")
 	b.book.Hosted = func(uint16, uint64) bool { return true }
 	b.want(1)
-	b.advance(b.c.opts.Lease + 2*deadlineQuantum)
+	b.advance(b.c.openSet.opts.Lease + 2*deadlineQuantum)
 	if d := b.want(1)[0]; d.attempt != 1 {
 		t.Fatalf("attempt %d", d.attempt)
 	}

@@ -9,15 +9,26 @@ import (
 // retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
 // stale item in a heap, which pruneAndPeek and dropStaleItems discard.
 type retryQueues struct {
-	openSet               *openSet
+	openSet     *openSet
+	*retryHeaps // call ensureHeaps before adding to them
+}
+
+// retryHeaps is the state of a cursor that has had waiting or deferred messages.
+type retryHeaps struct {
 	waitingHeap           retryHeap // messages to deliver: retries and other available ones
 	suspectOrSetAsideHeap retryHeap // suspect messages, and those passed to Cursor.SetAside
 	deferredHeap          retryHeap // deferred messages, which wait by real time
 	lastDeliveredSuspect  Sequence  // the suspect message that was delivered last
 	// retryReviewHeap holds the times at which the delivery loop checks failed messages; see Options.Review.
 	retryReviewHeap retryHeap
-	// offerSuspectsOnly makes Peek return only suspect messages. SelectForSuspects sets it, and Select clears it.
-	offerSuspectsOnly bool
+}
+
+// ensureHeaps returns heaps that belong to this cursor alone.
+func (r *retryQueues) ensureHeaps() *retryHeaps {
+	if r.retryHeaps == &r.openSet.noRetries {
+		r.retryHeaps = new(retryHeaps)
+	}
+	return r.retryHeaps
 }
 
 // waitingOrDeferredCount returns the number of waiting and deferred messages.
@@ -98,7 +109,7 @@ func (r *retryQueues) enqueue(pos uint64) { r.enqueueInState(pos, waiting) }
 func (r *retryQueues) enqueueInState(pos uint64, s messageState) {
 	r.openSet.setState(pos, s)
 	e := r.openSet.entryAt(pos)
-	h := &r.waitingHeap
+	h := &r.ensureHeaps().waitingHeap
 	if s == deferred {
 		h = &r.deferredHeap
 	}
@@ -141,7 +152,7 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 // Restore it does nothing, because Restore rebuilds the heaps.
 func (r *retryQueues) enqueueDueNow(seq Sequence) {
 	if r.openSet.clock.replayFinished {
-		r.waitingHeap.Push(retryItem{0, seq})
+		r.ensureHeaps().waitingHeap.Push(retryItem{0, seq})
 	}
 }
 

@@ -5,7 +5,7 @@ import "time"
 // FreshRoom returns how many consecutive messages may be delivered at once, starting at Next. Peek must have just
 // returned that first message.
 func (c *Cursor) FreshRoom() int {
-	if c.opts.Ordered {
+	if c.openSet.opts.Ordered {
 		return 1
 	}
 	return c.openSet.openableFreshCount(c.lastCommittedSeq)
@@ -14,12 +14,12 @@ func (c *Cursor) FreshRoom() int {
 // TakeRun is like Take, for count messages with consecutive sequences and delivery ids. Unless count is 1, it must not
 // exceed the result of FreshRoom (for messages that are not open yet) or of FreeRun (for open ones).
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.nextFresh && !c.opts.Shared &&
+	if first == c.openSet.nextFresh && !c.openSet.opts.Shared &&
 		(count > 1 || (count == 1 && c.openSet.trailingRanges.messageCount > 0)) {
 		// Store the messages in trailingRanges as one range with one lease, instead of as one entry each. Do so even
 		// for a single message if such ranges exist already, because adding an entry would convert all of
 		// them to entries.
-		until, q := roundUpDeadline(now+c.opts.Lease), c.ensureEventQueue()
+		until, q := roundUpDeadline(now+c.openSet.opts.Lease), c.ensureEventQueue()
 		c.openSet.openFreshRange(leased, leasedRange{uint64(count), delivery, until})
 		c.deliveryCount += uint64(count)
 		if until < c.nextLeaseExpiry {
@@ -34,7 +34,7 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 		// Cursor.Admit has already opened these messages. Lease all but the last in bulk. The last one goes through
 		// Take, which sets the timers.
 		c.retries.leaseUnblockedMessages(c.ensureEventQueue(), first, count-1, delivery,
-			roundUpDeadline(now+c.opts.Lease))
+			roundUpDeadline(now+c.openSet.opts.Lease))
 		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return

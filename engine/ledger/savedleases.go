@@ -185,11 +185,11 @@ func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
 		k, seq := parseMessageKey(key)
 		row, ok := decodeLeaseRow(value)
 		c := b.Cursor(k)
-		if !ok || c == nil || !c.opts.Shared || row.deadlineUnixMs <= wallMs {
+		if !ok || c == nil || !c.openSet.opts.Shared || row.deadlineUnixMs <= wallMs {
 			continue
 		}
 		state := waiting
-		if c.opts.ByKey {
+		if c.openSet.opts.ByKey {
 			// The message is keyBlocked only because Restore does not know its key yet. It may be leased all the same:
 			// it has been delivered before, so it is the oldest open message of its key.
 			state = keyBlocked

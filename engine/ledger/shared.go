@@ -8,7 +8,7 @@ import "iter"
 
 // Select sets the member of a work queue on whose behalf the next calls of Peek, Take, Ack, Nack, Lost and Return act.
 // Unlike Own, it does not end the leases of the previous member.
-func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, false }
+func (c *Cursor) Select(o Owner) { c.openSet.owner, c.openSet.offerSuspectsOnly = o, false }
 
 // Counter is a number that the delivery loop keeps, such as an *atomic.Int64.
 type Counter interface{ Add(delta int64) int64 }

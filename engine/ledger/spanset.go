@@ -83,10 +83,17 @@ func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 	return nil
 }
 
-// reset drops all spans.
-func (t *delayedSpans) reset() {
-	t.bookState.spanCount -= len(t.spans)
-	*t = delayedSpans{openSet: t.openSet, bookState: t.bookState}
+// ensureSpans returns spans that belong to this cursor alone.
+func (c *Cursor) ensureSpans() *delayedSpans {
+	if c.delayedSpans == &c.book.noSpans {
+		c.delayedSpans = &delayedSpans{openSet: &c.openSet, bookState: &c.book.sharedSpanState}
+	}
+	return c.delayedSpans
+}
+
+func (c *Cursor) dropSpans() {
+	c.book.sharedSpanState.spanCount -= len(c.delayedSpans.spans)
+	c.delayedSpans = &c.book.noSpans
 }
 
 // HasSpans reports whether any message waits in a span.
@@ -149,7 +156,7 @@ func (c *Cursor) Resident() (own, all int) {
 // most until and whose due time is at least minDueMs. SpanTakes checks these conditions. Until the span is closed, the
 // caller must pass every such message to Schedule. OpenSpan returns false if the cursor cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
-	return c.delayedSpans.startGrowingSpan(until, minDueMs)
+	return c.ensureSpans().startGrowingSpan(until, minDueMs)
 }
 
 func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
@@ -221,7 +228,7 @@ func (t *delayedSpans) holdsOldestOfOrderedGroup() bool {
 }
 
 // Growing reports whether messages may still be added to a span.
-func (c *Cursor) Growing(s *Span) bool { return c.delayedSpans.isGrowing(s) }
+func (c *Cursor) Growing(s *Span) bool { return c.ensureSpans().isGrowing(s) }
 
 func (t *delayedSpans) isGrowing(s *Span) bool {
 	return t.growingSpanFirst == s.First || (t.openSet.countByState[addingToSpan] > 0 && t.spans[len(t.spans)-1].First == s.First)
@@ -245,7 +252,7 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 		return 0
 	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return MaxFired
-	case c.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDueMessage(now) != nil:
+	case c.openSet.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDueMessage(now) != nil:
 		return 0
 	case !c.checkCapacityOrAddWaiter(leased):
 		c.openLimitHit = true

@@ -145,7 +145,7 @@ const cursorSpansHeaderBytes = 3*2 + 8 + 8 + 4
 func (b *Book) appendSpans(dst []byte) []byte {
 	b.sharedSpanState.scheduledSinceSnapshot = 0
 	for _, c := range b.Cursors() {
-		t := &c.delayedSpans
+		t := c.delayedSpans
 		if len(t.spans) == 0 && t.adoptSkippedCount == 0 {
 			continue
 		}
@@ -172,7 +172,7 @@ func (b *Book) loadSpans(data []byte) error {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[cursorSpansHeaderBytes:]
-		c.delayedSpans.adoptSkippedCount = absent
+		c.ensureSpans().adoptSkippedCount = absent
 		for i := range spans {
 			var s Span
 			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayedSpans.appendSpan(&s) != nil {

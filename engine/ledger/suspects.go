@@ -21,7 +21,7 @@ func (o *Options) isSuspect(e *openMessage) bool {
 // consumer, and has one attempt left.
 func (c *Cursor) Suspect(seq Sequence) bool {
 	e := c.openSet.openEntry(seq)
-	return e != nil && c.opts.isSuspect(e)
+	return e != nil && c.openSet.opts.isSuspect(e)
 }
 
 // suspectInFlight reports whether the most recently delivered suspect message is still leased, or has an ACK or a
@@ -32,7 +32,7 @@ func (r *retryQueues) suspectInFlight() bool {
 }
 
 // SelectForSuspects is like Select, but makes Peek return only suspect messages until the next Select.
-func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, true }
+func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.openSet.offerSuspectsOnly = o, true }
 
 // SuspectDue reports whether a suspect message is due, which Peek would return after SelectForSuspects.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
@@ -73,10 +73,10 @@ func (b *Book) TakeEnded() []EndedLeases {
 
 // noteEndedLeases records the end of n leases of a member for TakeEnded.
 func (w *openSet) noteEndedLeases(member uint64, n int) {
-	ended := *w.endedLeases
+	ended := w.endedLeases
 	if i := len(ended) - 1; i >= 0 && ended[i].Member == member && ended[i].Group == w.groupID {
 		ended[i].Count += int32(n)
 		return
 	}
-	*w.endedLeases = append(ended, EndedLeases{w.groupID, member, int32(n)})
+	w.endedLeases = append(ended, EndedLeases{w.groupID, member, int32(n)})
 }

@@ -49,7 +49,7 @@ func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) 
 	pos := c.retries.dequeue(seq)
 	w.setState(pos, waiting)
 	w.entryAt(pos).dueAt = now
-	c.retries.suspectOrSetAsideHeap.Push(retryItem{now, seq})
+	c.retries.ensureHeaps().suspectOrSetAsideHeap.Push(retryItem{now, seq})
 	c.book.rearmTimers(c, now)
 	return true
 }
@@ -94,7 +94,7 @@ func (r *retryQueues) firstRetryReview() retryItem {
 // scheduleRetryReview schedules an immediate check of whether the group still wants the failed message seq (see
 // Options.Review). Each attempt of a message adds an item to the heap, so the heap is rebuilt when it grows too large.
 func (r *retryQueues) scheduleRetryReview(seq Sequence) {
-	r.retryReviewHeap.Push(retryItem{0, seq})
+	r.ensureHeaps().retryReviewHeap.Push(retryItem{0, seq})
 	if len(r.retryReviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
 		r.resetRetryReviews()
 	}
@@ -106,7 +106,7 @@ func (r *retryQueues) resetRetryReviews() {
 	r.retryReviewHeap = nil
 	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEndPos(); pos++ {
 		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failedAttempts > 0 {
-			r.retryReviewHeap.Push(retryItem{0, e.seq})
+			r.ensureHeaps().retryReviewHeap.Push(retryItem{0, e.seq})
 		}
 	}
 }

@@ -63,7 +63,7 @@ func (rd *groupReader) skipWhileCommitting() (cost int) {
 	}
 	kind, end := rd.part.KnownGapAt(wal.Sequence(seq))
 	if kind == logread.RecordFound {
-		kind, end = rd.prefetcher.Seek(wal.Sequence(seq), &d.currentRecord)
+		kind, end = rd.ensureReads().prefetcher.Seek(wal.Sequence(seq), &d.currentRecord)
 	}
 	switch {
 	case kind == logread.Compacted, kind == logread.Aborted:

@@ -180,7 +180,6 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *groupReader {
 	p := s.ensurePartition(g.topic, uint16(len(set.readers)))
 	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
-	rd.prefetcher = rd.loop.diskReads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
 	rd.cur = rd.loop.ledger.stateMachine.Cursor(k)
 	if rd.cur != nil {

@@ -82,7 +82,7 @@ func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) boo
 		return false
 	}
 	if ledger.WaitlistOf(rd.cur).HoldsBackAdmitted() {
-		rd.prefetcher.KeepChunk(&d.currentRecord)
+		rd.ensureReads().prefetcher.KeepChunk(&d.currentRecord)
 	}
 	// Also make the due delayed messages deliverable. sendFromPartition does that when the cursor has nothing to send,
 	// which may never happen while new messages keep being admitted.

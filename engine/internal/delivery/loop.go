@@ -72,7 +72,7 @@ type Loop struct {
 	delayedScanner  logread.DelayedScanner
 
 	readerWakeups  container.TimerHeap[*groupReader]
-	fileIdleTimers container.TimerHeap[*groupReader] // when to release a reader's unused file ranges
+	fileIdleTimers container.TimerHeap[*readState] // when to release a reader's unused file ranges
 
 	sendQueue           topicqueue.Queue[*consumer]            // consumers that may be sent something
 	creditReserveTimers container.TimerHeap[*consumer]         // when to stop saving credit for a large message

@@ -26,68 +26,80 @@ const (
 
 // groupReader delivers one partition to one consumer group, or to one member of a broadcast group. It holds the
 // ledger's cursor, the state of reading records, and the consumer that owns the partition.
+//
+// A broker can have millions, so state that an idle reader does not need is allocated on first use.
 type groupReader struct {
-	cur                     *ledger.Cursor
-	loop                    *Loop
-	part                    *partition
-	group                   *groupDelivery
-	indexInPartitionReaders int // its index in part.readers
-	deadLetters             dlq.Source
+	cur         *ledger.Cursor
+	loop        *Loop
+	part        *partition
+	group       *groupDelivery
+	deadLetters dlq.Source
 
 	// owner is the consumer that owns the partition, or nil if none is connected. It is always nil in a work queue.
-	owner                  *consumer
-	ownershipEpoch         uint64
-	indexInConsumerReaders int  // its index in owner.readers
-	beingRevoked           bool // the partition is being revoked, so nothing new is delivered
+	owner          *consumer
+	ownershipEpoch uint64
 
-	inReadersWithSuspects bool // the reader is in suspectScheduler.readersWithSuspects
-	// suspectIsOversize is set if the reader's next suspect is a message that was set aside only because it is too
-	// large for any member's credit window; see setAsideOversize.
-	suspectIsOversize atomic.Bool
-	lastUnsentSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
+	lastUnsentSeq ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
-	// inReadyList is set while the reader is in owner.readyReaders or workQueue.readyByJournal. prev and next are its
-	// links in that list.
-	inReadyList     bool
+	// prev and next are its links while inReadyList is set.
 	prev, next      *groupReader
-	creditWaitIndex int    // its index in owner.creditWaiters plus 1, or 0 if it is not there
 	neededBytes     uint64 // the bytes of credit that its next message needs
 	creditWaitOrder uint64 // its position in the order of waiting for credit, or 0 if it does not wait
-	awaitsDiskRead  bool   // it waits for a disk read of its next message
 
-	prefetcher    logread.Prefetcher
-	chunkUsedAt   time.Duration // when it last looked up or received a record; see chunkReclaimer
-	fileSendState fileSendState
+	reads *readState // nil until ensureReads, and after releaseColdReads
 	// referral is nil until the reader first asks its consumer to fetch a backlog from a follower; see refer.go.
-	referral   *referral
-	backingOff bool // it starts no read until Loop.readerWakeups wakes it
+	referral *referral
 	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example for a delayed message. If
 	// it is 0 or in the past, no such wake-up is pending.
 	wakeAt            time.Duration
 	oldestDelayedScan *logread.DelayedScan // the scan that fireOldestMessages is running, or nil
-	hasDropRetryTimer bool                 // in delayScheduler.dropRetryTimers
 	// lastReportedNeededSeq is the sequence that oldestNeededSeq last reported to retention. Any unfinished message
 	// before it is a delayed one, even if it has become due since.
 	lastReportedNeededSeq wal.Sequence
-	// readFaultText is the error text for consumers if the last read failed, and otherwise empty. faultReported is set
-	// once a streaming consumer has been sent it.
+	// readFaultText is the error text for consumers if the last read failed, and otherwise empty.
 	readFaultText string
-	faultReported bool
 
+	latencySample   latencySample
+	warnings        *readerWarnings  // nil until ensureWarnings
+	stallWatch      *stallWatch      // nil until observeProgress has seen a message
+	oldestDueSample *oldestDueSample // nil unless the group is a work queue
+	// lastSeqOfEarlierLeader is the partition's last sequence when this node became the leader or started. No later
+	// message can have been delivered before then.
+	lastSeqOfEarlierLeader ledger.Sequence
+
+	// The small fields are together, which avoids padding.
+	indexInPartitionReaders int32 // its index in part.readers
+	indexInConsumerReaders  int32 // its index in owner.readers
+	creditWaitIndex         int32 // its index in owner.creditWaiters plus 1, or 0 if it is not there
+	// suspectIsOversize is set if the reader's next suspect is a message that was set aside only because it is too
+	// large for any member's credit window; see setAsideOversize.
+	suspectIsOversize     atomic.Bool
+	inReadersWithSuspects bool // the reader is in suspectScheduler.readersWithSuspects
+	beingRevoked          bool // the partition is being revoked, so nothing new is delivered
+	awaitsDiskRead        bool // it waits for a disk read of its next message
+	backingOff            bool // it starts no read until Loop.readerWakeups wakes it
+	hasDropRetryTimer     bool // in delayScheduler.dropRetryTimers
+	hasAgeSweep           bool // the ageSweeper has a visit to this reader scheduled
+	inReadyList           bool // the reader is in owner.readyReaders or workQueue.readyByJournal
+	faultReported         bool // a streaming consumer has been sent readFaultText
+}
+
+// readState is what a reader needs only while it reads records.
+type readState struct {
+	prefetcher    logread.Prefetcher
+	chunkUsedAt   time.Duration // when it last looked up or received a record; see chunkReclaimer
+	fileSendState fileSendState
+}
+
+// readerWarnings keeps a reader from repeating its warnings.
+type readerWarnings struct {
 	// oversizeSeq is the last message for which the consumer was sent CodeMessageExceedsCredit, and
 	// windowResetsAtOversize is credit.windowResetCount at that time. Together they limit the error to once per
 	// message and credit window.
 	oversizeSeq            wal.Sequence
 	windowResetsAtOversize uint64
-	latencySample          latencySample
 	// delayWarnedAt is the monotonic time of the last warning about too many delayed messages, or 0.
-	delayWarnedAt   time.Duration
-	stallWatch      stallWatch
-	oldestDueSample *oldestDueSample // nil unless the group is a work queue
-	hasAgeSweep     bool             // the ageSweeper has a visit to this reader scheduled
-	// lastSeqOfEarlierLeader is the partition's last sequence when this node became the leader or started. No later
-	// message can have been delivered before then.
-	lastSeqOfEarlierLeader ledger.Sequence
+	delayWarnedAt time.Duration
 }
 
 // latencySample is a delivery whose time from publish to ACK is being measured. A reader has one at a time.
@@ -98,20 +110,48 @@ type latencySample struct {
 
 func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
+func (rd *groupReader) ensureReads() *readState {
+	if rd.reads == nil {
+		rd.reads = newReadState(rd)
+	}
+	return rd.reads
+}
+
+func newReadState(rd *groupReader) *readState {
+	return &readState{prefetcher: rd.loop.diskReads.Prefetcher(&rd.part.Partition, rd)}
+}
+
+func (rd *groupReader) ensureWarnings() *readerWarnings {
+	if rd.warnings == nil {
+		rd.warnings = new(readerWarnings)
+	}
+	return rd.warnings
+}
+
+// forgetOversizeError lets the reader report the same oversize message again.
+func (rd *groupReader) forgetOversizeError() {
+	if rd.warnings != nil {
+		rd.warnings.oversizeSeq = 0
+	}
+}
+
 // seek sets hit to the record of seq, or starts to read it; see logread.Prefetcher.Seek.
 func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.SeekResult, wal.Sequence) {
-	rd.chunkUsedAt = rd.loop.monotonicNow
-	kind, next := rd.prefetcher.Seek(wal.Sequence(seq), hit)
+	reads := rd.ensureReads()
+	reads.chunkUsedAt = rd.loop.monotonicNow
+	kind, next := reads.prefetcher.Seek(wal.Sequence(seq), hit)
 	if kind == logread.NeedsLoad && !rd.backingOff {
-		rd.prefetcher.Load(wal.Sequence(seq), seq != rd.cur.Next())
+		reads.prefetcher.Load(wal.Sequence(seq), seq != rd.cur.Next())
 	}
 	return kind, next
 }
 
 // releaseColdReads releases the data that the reader has read from disk, and cancels any read in progress.
 func (rd *groupReader) releaseColdReads() {
-	rd.prefetcher.Close()
-	rd.fileSendState.firstRequestableSeq = 0
+	if rd.reads != nil {
+		rd.reads.prefetcher.Close()
+		rd.reads = nil
+	}
 }
 
 // OnLoaded implements logread.PrefetchReceiver.
@@ -122,7 +162,7 @@ func (rd *groupReader) OnLoaded(o logread.Outcome, retry bool) {
 		return
 	}
 	if len(o.Records) > 0 {
-		rd.chunkUsedAt = d.monotonicNow
+		rd.reads.chunkUsedAt = d.monotonicNow
 		d.loadMeter.attributeToBacklog(rd, len(o.Records))
 	}
 	if o.Chunk != nil || o.File != nil || o.LoadedAbortedRanges {

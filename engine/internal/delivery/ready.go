@@ -62,7 +62,7 @@ func (l *readyList) remove(rd *groupReader) {
 type creditWaitHeap = container.Heap[*groupReader]
 
 func (rd *groupReader) Before(o *groupReader) bool { return rd.neededBytes < o.neededBytes }
-func (rd *groupReader) Moved(place int)            { rd.creditWaitIndex = place }
+func (rd *groupReader) Moved(place int)            { rd.creditWaitIndex = int32(place) }
 
 // makeReady moves a reader to con.readyReaders unless it is there already.
 func (con *consumer) makeReady(rd *groupReader) {
@@ -70,7 +70,7 @@ func (con *consumer) makeReady(rd *groupReader) {
 	case rd.inReadyList:
 		return
 	case rd.creditWaitIndex > 0:
-		con.creditWaiters.Remove(rd.creditWaitIndex - 1) // its next message may have changed
+		con.creditWaiters.Remove(int(rd.creditWaitIndex) - 1) // its next message may have changed
 	}
 	con.setAwaitsDiskRead(rd, false)
 	con.pushReady(rd)
@@ -190,7 +190,7 @@ func (con *consumer) removeFromQueues(rd *groupReader) {
 	case rd.inReadyList:
 		con.readyReaders.remove(rd)
 	case rd.creditWaitIndex > 0:
-		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
+		con.creditWaiters.Remove(int(rd.creditWaitIndex) - 1)
 	}
 	con.noteReaderServed(rd, 0)
 	con.setAwaitsDiskRead(rd, false)
@@ -211,7 +211,7 @@ func (con *consumer) setAwaitsDiskRead(rd *groupReader, is bool) {
 func (con *consumer) wakeCreditWaiters() {
 	for len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.availableBytes {
 		rd := con.creditWaiters[0]
-		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
+		con.creditWaiters.Remove(int(rd.creditWaitIndex) - 1)
 		con.pushReady(rd)
 	}
 }

@@ -48,10 +48,13 @@ func (x *chunkReclaimer) releaseUnused() bool {
 				continue
 			}
 			for _, rd := range p.readers {
-				rd.prefetcher.ReleaseKept(logread.AllSequences)
+				if rd.reads == nil {
+					continue
+				}
+				rd.reads.prefetcher.ReleaseKept(logread.AllSequences)
 				if x.isStalled(rd) {
-					rd.prefetcher.ReleaseBefore(logread.AllSequences)
-					rd.prefetcher.ReleaseRetryChunk()
+					rd.reads.prefetcher.ReleaseBefore(logread.AllSequences)
+					rd.reads.prefetcher.ReleaseRetryChunk()
 				}
 			}
 		}
@@ -62,7 +65,7 @@ func (x *chunkReclaimer) releaseUnused() bool {
 // isStalled reports whether a reader's consumer can take nothing now, or the reader has not used its chunks for a
 // while. A reader that only waits for its consumer's turn is not stalled, or it might lose every chunk before using it.
 func (x *chunkReclaimer) isStalled(rd *groupReader) (stalled bool) {
-	idle := x.loop.monotonicNow-rd.chunkUsedAt >= chunkIdleTime
+	idle := x.loop.monotonicNow-rd.reads.chunkUsedAt >= chunkIdleTime
 	rd.withOwnerLocked(func() {
 		switch con := rd.owner; {
 		case con == nil:

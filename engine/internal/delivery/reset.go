@@ -182,7 +182,8 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
 		rd.loop.deadLetterWriter.Abandon(&rd.deadLetters)
 		rd.releaseColdReads()
-		rd.oversizeSeq, rd.latencySample, rd.lastReportedNeededSeq = 0, latencySample{}, 0
+		rd.forgetOversizeError()
+		rd.latencySample, rd.lastReportedNeededSeq = latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
 			rd.loop.delayScheduler.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan

@@ -278,22 +278,26 @@ func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Dura
 
 // releaseReadBuffers releases the chunks that a reader needs only while it has something to deliver.
 func (d *Loop) releaseReadBuffers(rd *groupReader) {
+	if rd.reads == nil {
+		return
+	}
 	if !rd.inReadersWithSuspects {
-		rd.prefetcher.ReleaseRetryChunk()
+		rd.reads.prefetcher.ReleaseRetryChunk()
 	}
 	finished := logread.AllSequences
 	if ledger.WaitlistOf(rd.cur).HoldsBackAdmitted() {
 		finished = wal.Sequence(rd.cur.Floor())
 	}
-	rd.prefetcher.ReleaseKept(finished)
-	rd.prefetcher.ReleaseBefore(wal.Sequence(rd.cur.Next()))
+	rd.reads.prefetcher.ReleaseKept(finished)
+	rd.reads.prefetcher.ReleaseBefore(wal.Sequence(rd.cur.Next()))
 }
 
 func (d *Loop) warnTooManyDelayed(rd *groupReader) {
-	if rd.delayWarnedAt != 0 && d.monotonicNow-rd.delayWarnedAt < delayWarningInterval {
+	warnings := rd.ensureWarnings()
+	if warnings.delayWarnedAt != 0 && d.monotonicNow-warnings.delayWarnedAt < delayWarningInterval {
 		return
 	}
-	rd.delayWarnedAt = d.monotonicNow
+	warnings.delayWarnedAt = d.monotonicNow
 	d.log.Warn("delayed-message limit reached; the group gets no new messages from this partition until some are due",
 		logevent.DelayLimitReached.Attr(),
 		slog.Int("group", int(rd.cur.Key().Group)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition",
@@ -468,11 +472,14 @@ func (rd *groupReader) oversizeMessageSeq() (ledger.Sequence, bool) {
 // does so once for each message and credit window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessageSeq()
-	if !ok || !con.sub.PushesWithoutPull ||
-		(rd.oversizeSeq == wal.Sequence(seq) && rd.windowResetsAtOversize == con.credit.windowResetCount) {
+	if !ok || !con.sub.PushesWithoutPull {
 		return
 	}
-	rd.oversizeSeq, rd.windowResetsAtOversize = wal.Sequence(seq), con.credit.windowResetCount
+	warnings := rd.ensureWarnings()
+	if warnings.oversizeSeq == wal.Sequence(seq) && warnings.windowResetsAtOversize == con.credit.windowResetCount {
+		return
+	}
+	warnings.oversizeSeq, warnings.windowResetsAtOversize = wal.Sequence(seq), con.credit.windowResetCount
 	d.pushErr(con, protocol.CodeMessageExceedsCredit, d.oversizeText(rd))
 }
 

@@ -153,7 +153,7 @@ func (t *partitionTurn) trySendByReferenceOrFile() (sent creditAmount, why stopR
 			return sent, why, true
 		}
 	}
-	if rd.prefetcher.FileRanges.Empty() {
+	if rd.reads == nil || rd.reads.prefetcher.FileRanges.Empty() {
 		return creditAmount{}, stopNone, false
 	}
 	return d.trySendFromFile(con, rd, t.pull, t.seq, t.attempt)

@@ -44,7 +44,8 @@ type fileSendState struct {
 // up an attempt.
 func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.owner, rd.group
-	if con == nil || con.sub == nil || seq < rd.fileSendState.firstRequestableSeq || !rd.part.CanSendFromFiles(seq) {
+	if con == nil || con.sub == nil || seq < rd.reads.fileSendState.firstRequestableSeq ||
+		!rd.part.CanSendFromFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
@@ -54,21 +55,21 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 
 // startFileIdleTimer starts the idle timer of a reader that has received a file range.
 func (rd *groupReader) startFileIdleTimer() {
-	d, f := rd.loop, &rd.fileSendState
+	d, f := rd.loop, &rd.reads.fileSendState
 	f.usedAt = d.monotonicNow
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
-		d.fileIdleTimers.Add(d.monotonicNow+fileIdleTimeout, rd)
+		d.fileIdleTimers.Add(d.monotonicNow+fileIdleTimeout, rd.reads)
 	}
 }
 
 // releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileIdleTimers.PopDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.PopDue(d.monotonicNow) {
-		if f := &rd.fileSendState; !rd.prefetcher.FileRanges.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
-			d.fileIdleTimers.Add(f.usedAt+fileIdleTimeout, rd)
+	for r, ok := d.fileIdleTimers.PopDue(d.monotonicNow); ok; r, ok = d.fileIdleTimers.PopDue(d.monotonicNow) {
+		if f := &r.fileSendState; !r.prefetcher.FileRanges.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
+			d.fileIdleTimers.Add(f.usedAt+fileIdleTimeout, r)
 		} else {
-			rd.prefetcher.FileRanges.ReleaseAll()
+			r.prefetcher.FileRanges.ReleaseAll()
 			f.hasIdleTimer = false
 		}
 	}
@@ -82,7 +83,7 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 	if seq != rd.cur.Next() {
 		return creditAmount{}, stopNone, false
 	}
-	file, heads := rd.prefetcher.FileRanges.Find(wal.Sequence(seq))
+	file, heads := rd.reads.prefetcher.FileRanges.Find(wal.Sequence(seq))
 	if file == nil {
 		return creditAmount{}, stopNone, false
 	}
@@ -103,8 +104,8 @@ func (d *Loop) trySendFromFile(con *consumer, rd *groupReader, p *waitingPull, s
 			return creditAmount{}, stopTooLittleByteCredit, true
 		}
 	}
-	rd.fileSendState.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
-	rd.prefetcher.FileRanges.ReleaseAll()
+	rd.reads.fileSendState.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
+	rd.reads.prefetcher.FileRanges.ReleaseAll()
 	return creditAmount{}, stopNone, false
 }
 
@@ -150,8 +151,8 @@ func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.F
 	d.recordTrafficBytes(length)
 	d.loadMeter.attributeToBacklog(rd, length)
 
-	rd.fileSendState.usedAt = d.monotonicNow
-	rd.prefetcher.OnFileSent(file)
+	rd.reads.fileSendState.usedAt = d.monotonicNow
+	rd.reads.prefetcher.OnFileSent(file)
 	if wait := d.diskReads.FileSendBudget.Spend(d.monotonicNow, int64(length)); wait > 0 {
 		d.backOffReader(rd, wait)
 	}

@@ -41,8 +41,15 @@ type blockingJobWatch struct {
 // observeProgress updates the reader's stallWatch with its current counters. The parameter due is the number of due
 // messages, including those in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
-	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
-	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessageCount {
+	finished := cs.Run.Acked + cs.Run.Skipped
+	if rd.stallWatch == nil {
+		if finished == 0 && cs.Unsettled == 0 && rd.countHeldByOpenTxn() == 0 {
+			return
+		}
+		rd.stallWatch = new(stallWatch)
+	}
+	w, later := rd.stallWatch, rd.loop.leaseNow+stallThreshold
+	if finished != w.finishedMessageCount {
 		*w = stallWatch{
 			finishedMessageCount: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob,
 		}
@@ -81,7 +88,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
 	f.heldByQueueLimit = g.LimitedBy != ""
 	for rd := range gd.readers() {
-		if rd.loop.leaseNow < rd.stallWatch.countsAsProgressingUntil {
+		if rd.stallWatch != nil && rd.loop.leaseNow < rd.stallWatch.countsAsProgressingUntil {
 			f.ownersWithRecentAck[rd.owner] = true
 		}
 	}
@@ -124,6 +131,9 @@ func (con *consumer) canTakeMore() bool {
 }
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
+	if rd.stallWatch == nil {
+		return stat.Stall{}
+	}
 	reason, seq := f.stallReasonOf(rd)
 	hidesKey := reason == "" || reason == stat.StallNoCredit || reason == stat.StallInFlight
 	if key := rd.stallWatch.blockingFailedJob; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
@@ -141,7 +151,7 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 }
 
 func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch w := &rd.stallWatch; {
+	switch w := rd.stallWatch; {
 	case w.unfinishedDueCount == 0:
 		return "", 0
 	case f.groupReason != "":

@@ -137,7 +137,7 @@ func (s *Service) AssignPartition(sub *Subscription, partition uint16, ownership
 		rd.loop.detachOwner(rd, true)
 	}
 	rd.owner, rd.ownershipEpoch, rd.beingRevoked = con, ownershipEpoch, false
-	rd.indexInConsumerReaders = len(con.readers)
+	rd.indexInConsumerReaders = int32(len(con.readers))
 	con.readers = append(con.readers, rd)
 	if rd.readFaultText != "" {
 		con.faultyReaderCount++
@@ -199,8 +199,8 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con {
 		delete(rd.group.ownersByEpoch, rd.ownershipEpoch)
 	}
-	rd.owner, rd.beingRevoked, rd.oversizeSeq, rd.faultReported, rd.latencySample =
-		nil, false, 0, false, latencySample{}
+	rd.owner, rd.beingRevoked, rd.faultReported, rd.latencySample = nil, false, false, latencySample{}
+	rd.forgetOversizeError()
 	rd.releaseColdReads()
 }
 

@@ -195,7 +195,7 @@ func (t partitionTable) get(topic, id uint16) *partition {
 }
 
 func (p *partition) addReader(rd *groupReader) {
-	rd.indexInPartitionReaders = len(p.readers)
+	rd.indexInPartitionReaders = int32(len(p.readers))
 	p.readers = append(p.readers, rd)
 }
 
