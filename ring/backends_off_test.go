@@ -9,6 +9,9 @@ import (
 
 var testBackends = map[string]func(Options) (*Ring, error){"pread": newTestPread}
 
+// needBackend skips nothing, because pread works everywhere.
+func needBackend(testing.TB, string) {}
+
 func TestNew_WithoutTheTagFallsBackAndTellsHow(t *testing.T) {
 	withRing(t, Options{}, func(r *Ring) {
 		if r.Backend() != "pread" || !strings.Contains(r.Reason(), "-tags=uring") {

@@ -15,6 +15,7 @@ func BenchmarkRing_WriteSync(b *testing.B) {
 	for name, open := range testBackends {
 		for _, depth := range []int{1, 4, 16, 64} {
 			b.Run(fmt.Sprintf("%s/depth=%d", name, depth), func(b *testing.B) {
+				needBackend(b, name)
 				runtime.LockOSThread()
 				defer runtime.UnlockOSThread()
 				r, err := open(Options{Workers: depth})

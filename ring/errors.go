@@ -72,9 +72,5 @@ func (k Kind) valid() bool { return k >= Read && k <= Shrink }
 // isDataOp reports whether k is a data operation, which goes through io_uring if that is in use.
 func (k Kind) isDataOp() bool { return k >= Read && k <= Sync }
 
-// runsOnOwnerThread reports whether k never waits, so that it runs on the owner's thread instead of a worker. Without
-// cachestat, Cached maps the file, which can wait for the file system's journal.
-func (k Kind) runsOnOwnerThread() bool { return k == Cached && hasCachestat() }
-
 // hasByteRange reports whether operations of kind k have an offset and a length.
 func (k Kind) hasByteRange() bool { return k == Read || k == Write || k == WriteSync || k == Allocate }

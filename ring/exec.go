@@ -149,7 +149,7 @@ func runFileSystemOp(op *Op, refused func(path string)) {
 	case Stat:
 		op.Size, err = stat(op.Path, op.FD)
 	case Cached:
-		op.Size, err = cachedBytes(op.FD, op.Off, op.Size)
+		op.Size, err = residentBytes(op.FD, op.Off, op.Size)
 	case Uncache:
 		err = uncache(op.FD, op.Off, op.Size)
 	case StatFS:

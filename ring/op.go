@@ -36,8 +36,8 @@ const (
 	// Stat sets Size to the length of Path, or of FD where Path is empty.
 	Stat
 	// Cached sets Size to how many of the Size bytes of FD at Off are in the page cache. It reports all of them if the
-	// kernel cannot say. With cachestat (Linux 6.5) it does so too if any are dirty, and runs on the owner's thread
-	// inside the next Poll or Wait, without blocking.
+	// kernel cannot say. With cachestat (Linux 6.5, not on overlayfs) it does so too if any are dirty, and runs on the
+	// owner's thread inside the next Poll or Wait, without blocking.
 	Cached
 	// Uncache asks the kernel to evict Size bytes of FD at Off from the page cache, or everything from Off if Size is
 	// 0. Dirty and partly covered pages stay, and the kernel may ignore the request. It runs in order with the

@@ -15,11 +15,25 @@ var hasCachestat = sync.OnceValue(func() bool {
 	return errors.Is(unix.Cachestat(notOpen, &unix.CachestatRange{}, &unix.Cachestat_t{}, 0), unix.EBADF)
 })
 
-// cachedBytes implements the kind Cached.
-func cachedBytes(fd int, off, size int64) (int64, error) {
-	if !hasCachestat() {
-		return residentBytes(fd, off, size)
+// canUseCachestat reports whether Cached can run on the owner's thread. Otherwise a worker maps the file, which can wait
+// for the file system's journal. On overlayfs, cachestat finds nothing, because the pages belong to the file beneath.
+func (r *Ring) canUseCachestat() bool { return hasCachestat() && !r.usesOverlay.Load() }
+
+func isOnOverlay(fd int) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(fd, &st) == nil && st.Type == unix.OVERLAYFS_SUPER_MAGIC
+}
+
+// runCachestat runs an operation of the kind Cached without blocking, and fills in its result.
+func runCachestat(op *Op) {
+	var err error
+	op.Size, err = cachedBytes(op.FD, op.Off, op.Size)
+	if err != nil {
+		op.Err = opError(op, err)
 	}
+}
+
+func cachedBytes(fd int, off, size int64) (int64, error) {
 	var st unix.Cachestat_t
 	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(size)}, &st, 0)
 	switch {

@@ -20,7 +20,7 @@ func evictableFile(t *testing.T, size int) (fd int) {
 	var st unix.Statfs_t
 	failOn(t, unix.Fstatfs(int(f.Fd()), &st))
 	if st.Type == unix.TMPFS_MAGIC || st.Type == unix.OVERLAYFS_SUPER_MAGIC {
-		t.Skip("this file system has no page cache of its own to evict")
+		t.Skip("tmpfs and overlayfs have no page cache of their own to evict; set TMPDIR to a directory on ext4 or XFS")
 	}
 	for left := size; left > 0; left -= os.Getpagesize() {
 		_, err = f.Write(make([]byte, min(left, os.Getpagesize())))

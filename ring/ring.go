@@ -132,6 +132,9 @@ type Ring struct {
 	sleeping          atomic.Bool
 	signalsInProgress atomic.Int32
 
+	// usesOverlay is set once the ring has opened a file on overlayfs.
+	usesOverlay atomic.Bool
+
 	logDirectRefusedOnce sync.Once
 }
 
@@ -203,7 +206,7 @@ func (r *Ring) Submit(op *Op) {
 		r.fail(op, unix.EINVAL)
 	case op.isBufferedWrite(), op.Kind == Uncache:
 		r.pageCacheWorker.submit(op)
-	case op.Kind.isDataOp() && op.Inline, op.Kind.runsOnOwnerThread():
+	case op.Kind.isDataOp() && op.Inline, op.Kind == Cached && r.canUseCachestat():
 		r.inlineOps.push(op)
 	case op.Kind.isDataOp():
 		r.backend.submit(op)
@@ -395,8 +398,8 @@ func (r *Ring) flush() {
 // runInline runs the queued operations that execute on the owner's thread. The next reap runs their Done.
 func (r *Ring) runInline() {
 	for op := r.inlineOps.pop(); op != nil; op = r.inlineOps.pop() {
-		if op.Kind.runsOnOwnerThread() {
-			runFileSystemOp(op, r.logDirectRefused)
+		if op.Kind == Cached {
+			runCachestat(op)
 		} else {
 			runDataOp(op, &r.stats)
 		}
@@ -414,6 +417,9 @@ func (r *Ring) runOnDataWorker(op *Op) {
 // runOnFileWorker runs on a file worker.
 func (r *Ring) runOnFileWorker(op *Op) {
 	runFileSystemOp(op, r.logDirectRefused)
+	if op.Kind == Open && op.Err == nil && isOnOverlay(op.FD) {
+		r.usesOverlay.Store(true)
+	}
 	r.workerCompletions.add(op)
 	r.signal()
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/filelease"
 )
 
 func failOn(t *testing.T, err error) {
@@ -28,7 +30,18 @@ func fileToShrink(t *testing.T) (path string, content []byte) {
 	return path, content
 }
 
+// needLeases skips the test if its files are on a file system where shrink must refuse them all.
+func needLeases(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "probe"))
+	failOn(t, err)
+	defer f.Close()
+	if err := filelease.TakeExclusive(int(f.Fd())); errors.Is(err, errors.ErrUnsupported) {
+		t.Skip("files are not shrunk on overlayfs or network file systems; set TMPDIR to a directory on ext4 or XFS")
+	}
+}
+
 func TestShrink_RefusesAFileThatOthersHave(t *testing.T) {
+	needLeases(t)
 	for name, share := range map[string]func(t *testing.T, path string) (release func() error){
 		"open": func(t *testing.T, path string) func() error {
 			f, err := os.Open(path)
@@ -70,6 +83,7 @@ func TestShrink_RefusesAFileThatOthersHave(t *testing.T) {
 }
 
 func TestShrink_KeepsThePagesThatSendfileLeftInASocket(t *testing.T) {
+	needLeases(t)
 	path, content := fileToShrink(t)
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	failOn(t, err)

@@ -20,6 +20,7 @@ func eachBackend(t *testing.T, opts Options, test func(t *testing.T, r *Ring)) {
 	t.Helper()
 	for name, open := range testBackends {
 		t.Run(name, func(t *testing.T) {
+			needBackend(t, name)
 			own(t, func() (*Ring, error) { return open(opts) }, func(r *Ring) { test(t, r) })
 		})
 	}
@@ -632,6 +633,7 @@ func TestRing_WakeAmidOperations(t *testing.T) {
 func TestRing_CloseWaitsForOperations(t *testing.T) {
 	for name, open := range testBackends {
 		t.Run(name, func(t *testing.T) {
+			needBackend(t, name)
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			r, err := open(Options{Entries: 8})

@@ -38,6 +38,7 @@ func wakeFrom(t *testing.T, r *Ring, timeout time.Duration, call int) {
 // Linux counts a sleep in io_uring_enter as I/O wait. It has no such figure for one thread by default, so the test
 // looks at the system call.
 func TestUring_SleepsInTheRingOnlyWhileItWaitsForIO(t *testing.T) {
+	needUring(t)
 	for i, flags := range setupFlagChoices {
 		t.Run(flagNames(flags), func(t *testing.T) {
 			own(t, func() (*Ring, error) { return newTestUring(setupFlagChoices[i:])(Options{}) }, func(r *Ring) {

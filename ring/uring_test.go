@@ -29,6 +29,28 @@ var testBackends = map[string]func(Options) (*Ring, error){
 	"plain":        newTestUring(setupFlagChoices[3:]),
 }
 
+// needBackend skips the test if this process cannot use the backend that has this name in testBackends.
+func needBackend(t testing.TB, name string) {
+	if name != "pread" {
+		needUring(t)
+	}
+}
+
+// needUring skips the test unless the kernel accepts all flags that the tests try. It does not call New, whose bugs
+// must fail the tests.
+func needUring(t testing.TB) {
+	params := setupParams{flags: setupFlagChoices[0]}
+	fd, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&params)), 0)
+	switch errno {
+	case 0:
+		_ = unix.Close(int(fd))
+	case unix.EINVAL:
+		t.Skip("the tests of io_uring need Linux 6.1")
+	default:
+		t.Skipf("io_uring is unavailable: %v", explainSetupError(errno, readEnvironment()))
+	}
+}
+
 func newTestUring(choices []uint32) func(Options) (*Ring, error) {
 	return func(opts Options) (*Ring, error) {
 		opts.Backend = Uring
@@ -37,6 +59,7 @@ func newTestUring(choices []uint32) func(Options) (*Ring, error) {
 }
 
 func TestUring_IsTakenWhereItWorks(t *testing.T) {
+	needUring(t)
 	withRing(t, Options{}, func(r *Ring) {
 		if r.Backend() != "io_uring" || r.Reason() != "" {
 			t.Errorf("backend %q, reason %q", r.Backend(), r.Reason())
@@ -45,6 +68,7 @@ func TestUring_IsTakenWhereItWorks(t *testing.T) {
 }
 
 func TestUring_SetupTriesTheNextFlagsWhereTheKernelRefuses(t *testing.T) {
+	needUring(t)
 	const unknown = 1 << 31
 	ring, flags, err := setupRing(8, []uint32{unknown, giouring.SetupCoopTaskrun})
 	if err != nil {
@@ -60,6 +84,7 @@ func TestUring_SetupTriesTheNextFlagsWhereTheKernelRefuses(t *testing.T) {
 }
 
 func TestUring_NewMayRunOnAnotherThread(t *testing.T) {
+	needUring(t)
 	var r *Ring
 	made := make(chan error)
 	go func() {
@@ -91,6 +116,7 @@ func syncable(t *testing.T) int {
 }
 
 func TestUring_ADriverOnAnotherThreadIsTold(t *testing.T) {
+	needUring(t)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	r, err := New(Options{Backend: Uring})
@@ -116,6 +142,7 @@ func TestUring_ADriverOnAnotherThreadIsTold(t *testing.T) {
 }
 
 func TestUring_StaleCompletionsAreDetected(t *testing.T) {
+	needUring(t)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var out bytes.Buffer
@@ -155,6 +182,7 @@ func TestUring_StaleCompletionsAreDetected(t *testing.T) {
 
 // The result of an interrupted or partial transfer, as the kernel may give it, is continued.
 func TestUring_PartialTransfersContinue(t *testing.T) {
+	needUring(t)
 	withRing(t, Options{Backend: Uring, Entries: 8}, func(r *Ring) {
 		b := r.backend.(*uringBackend)
 		p := testPool(t)
@@ -187,6 +215,7 @@ func TestUring_PartialTransfersContinue(t *testing.T) {
 
 // The kernel had no worker thread for a flush, which it has not begun.
 func TestUring_AFlushThatWasNotBegunIsRepeated(t *testing.T) {
+	needUring(t)
 	withRing(t, Options{Backend: Uring, Entries: 8}, func(r *Ring) {
 		b := r.backend.(*uringBackend)
 		fd, _ := openFile(t, r, 0)
@@ -209,6 +238,7 @@ func TestUring_AFlushThatWasNotBegunIsRepeated(t *testing.T) {
 }
 
 func TestUring_RoundTripDoesNotAllocate(t *testing.T) {
+	needUring(t)
 	for name, timeout := range map[string]time.Duration{"no limit": -1, "limit": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			withRing(t, Options{Backend: Uring}, func(r *Ring) {
@@ -234,6 +264,7 @@ func TestUring_RoundTripDoesNotAllocate(t *testing.T) {
 }
 
 func TestUring_OneSystemCallPerRound(t *testing.T) {
+	needUring(t)
 	withRing(t, Options{Backend: Uring}, func(r *Ring) {
 		p := testPool(t)
 		fd, _ := openFile(t, r, Direct)
@@ -295,6 +326,7 @@ func TestNew_FallsBackUnderSeccomp(t *testing.T) {
 		reportUnderSeccomp(t)
 		return
 	}
+	needUring(t) // or the reason would be this machine's
 	for errno, want := range map[string]string{"EPERM": "seccomp filter blocks", "ENOSYS": "seccomp filter hides", "ENOMEM": "RLIMIT_MEMLOCK", "enter": "blocks io_uring_enter"} {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 		cmd.Env = append(os.Environ(), forbidden+"="+errno)

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"testing"
 	"unsafe"
@@ -30,11 +31,21 @@ func Forbid(t *testing.T, errno unix.Errno, calls ...uint32) (inChild bool) {
 	out, err := cmd.CombinedOutput()
 	switch {
 	case err == nil && bytes.Contains(out, []byte("--- SKIP: "+t.Name()+" ")):
-		t.Skipf("%s", out)
+		t.Skip(skipReason(out))
 	case err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name()+" ")):
 		t.Errorf("under the filter: %v\n%s", err, out)
 	}
 	return false
+}
+
+var logMessage = regexp.MustCompile(`(?m)^\s+\w+\.go:\d+: (.*)$`)
+
+// skipReason returns the last message in the output of a skipped test.
+func skipReason(out []byte) (reason string) {
+	for _, message := range logMessage.FindAllSubmatch(out, -1) {
+		reason = string(message[1])
+	}
+	return reason
 }
 
 // Install makes a system call fail with errno in the whole process from now on.
