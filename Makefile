@@ -12,7 +12,9 @@ TAGS := uring,grpcnotrace
 URING_FLAGS := -tags=$(TAGS) -ldflags=-checklinkname=0
 # The environment already has these flags in an inner make, and after `make env`.
 USER_GOFLAGS := $(filter-out $(RELEASE_FLAGS) $(URING_FLAGS),$(or $(GOFLAGS),$(shell go env GOFLAGS)))
-PLAIN_GOFLAGS := $(strip $(USER_GOFLAGS) $(if $(filter-out 0,$(DEBUG)),,$(RELEASE_FLAGS)))
+# Go stops if git cannot read the checkout, as when a container mounts that of another user.
+VCS_FLAGS := $(if $(shell git rev-parse --git-dir 2>/dev/null),,$(filter-out $(USER_GOFLAGS),-buildvcs=false))
+PLAIN_GOFLAGS := $(strip $(USER_GOFLAGS) $(VCS_FLAGS) $(if $(filter-out 0,$(DEBUG)),,$(RELEASE_FLAGS)))
 override export GOFLAGS := $(PLAIN_GOFLAGS) $(URING_FLAGS)
 export CGO_ENABLED ?= 0
 # The race detector and the example's SQLite need cgo.
@@ -45,7 +47,7 @@ ARGS ?=
 .PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
 .PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-long soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
+.PHONY: soak soak-stress soak-compat soak-long soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
 .PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
@@ -166,7 +168,8 @@ clean: ## remove build output and cached tools
 
 test: clear-results quick ## test the core, the packages that you changed, and real brokers briefly; needs only the README's prerequisites
 	@touch $(REPORTS)/test.passed
-	@echo "make test: everything passed"
+	@$(TESTREPORT) omitted $(REPORTS)
+	@echo "make test: passed"
 
 check: build lint unit-short ## build, lint and run all unit tests in their short form
 
@@ -214,6 +217,8 @@ PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)
 CORE := ./engine ./wal/... ./client ./engine/replica ./engine/ledger ./engine/internal/delivery \
 	./engine/internal/jobs ./engine/internal/timerstore ./engine/internal/shard ./engine/internal/producer ./ring \
 	./protocol ./internal/batch
+# These check the style and the layering of all sources.
+SOURCE_CHECKS := ./tools/style ./tools/imports
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
@@ -231,7 +236,7 @@ TESTS := quick unit unit-short unit-rest unit-long bench-tests race commands bro
 $(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-interop soak-long soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-compat soak-interop soak-long soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # With Go's default goal, the collector takes half of the unit tests' time, and a fifth of the compiler's.
 $(TESTS) unit-plain ring-plain sim sim-tests sim-long sim-mutants: export GOGC = 400
@@ -265,7 +270,7 @@ skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 # Go repeats only the packages whose code, inputs or programs have changed; see tests/internal/testcache.
 quick: build-quick
 	changed=$$(tools/changed-packages) && \
-		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/smoke $(CORE) $$changed | $(RECORD)
+		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
 	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/docs | $(call record,-docs)
 
 unit: build ## run all unit tests at their full size
@@ -277,7 +282,7 @@ unit-short: build
 
 # These two complete `make test`: the packages outside the core, and the tests that it shortened or skipped.
 unit-rest: build
-	$(GOTEST) $(call skip,bulk) $$(printf '%s\n' $(PRODUCT_UNITS) | grep -vxF "$$(go list $(CORE))") | $(RECORD)
+	$(GOTEST) $(call skip,bulk) $$(printf '%s\n' $(PRODUCT_UNITS) | grep -vxF "$$(go list $(CORE) $(SOURCE_CHECKS))") | $(RECORD)
 
 unit-long: build quick
 	shortened=$$($(TESTREPORT) shortened $(REPORTS)/quick.json) && \
@@ -327,7 +332,7 @@ crash: build ## run the crash and history tests against the normal broker
 bulk: build ## run the tests of tests/bulk.txt, one at a time
 	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
 
-compat compat-api soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+compat compat-api soak-compat: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
 	$(GOTEST) -count=1 $(call skip) ./tests/compat $(ARGS) | $(RECORD)
@@ -399,12 +404,14 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 ##@ Soak: fresh seeds, and tests that are too slow for CI
 
-SOAK_PARTS := fuzz soak-seeds soak-interop soak-long soak-frameworks soak-variants soak-race
+SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-frameworks soak-variants soak-race
 
-soak: ## stress-test real brokers with fresh seeds, then without ARGS make every target below (installs packages): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+soak: ## make every target below in turn, or with ARGS only the first (installs packages): make soak [DURATION=30m] [FUZZTIME=5m]
+	$(INNER_MAKE) -k $(if $(ARGS),soak-stress,$(SOAK_PARTS)) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50)
+
+soak-stress: ## stress-test real brokers with fresh seeds: make soak-stress [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
-	$(if $(ARGS),,$(INNER_MAKE) -k $(SOAK_PARTS) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50))
 
 fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
 	tools/fuzz build $(BIN)/fuzz
@@ -423,16 +430,18 @@ soak-interop: build interop-deps ## run fresh seeds of the history test with eve
 	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
 	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 
-SOAK_FLAGS = -vet=off -count=1 -timeout 2h
+# Packages run one at a time, because many of these tests fill the machine, and others measure time.
+SOAK_FLAGS = -vet=off -count=1 -timeout 2h -p 1
+SOAK_TESTS = $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '$(or $(value RUN),^TestSoak)'
 
-soak-long: build console-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak outside tests/kafka
+soak-compat: build console-deps $(APIDIFF) ## run the release guard with every release
 	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
-	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' -skip '^TestSoakCause_' $(call packages-with,TestSoak)
-	go test $(SOAK_FLAGS) -v -tags=$(TAGS) -run '^TestSoakCause_' ./tests/latency # alone, because it needs an idle machine
 
-soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills
-	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoak' -skip '^TestSoakCosts' ./...
-	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '^TestSoakCosts' ./costs # alone, because it compares times
+soak-long: build console-deps ## run the TestSoak tests outside tests/kafka: make soak-long [PKG=./tests/memory] [RUN=TestSoakName]
+	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
+
+soak-frameworks: build interop-deps ## run those of tests/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
+	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)
 
 soak-variants: build build-plain cross ## build and test without io_uring, and build for other systems
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
@@ -440,8 +449,8 @@ soak-variants: build build-plain cross ## build and test without io_uring, and b
 
 soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process tests with the race detector
 	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
-	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 -p 2 $(call skip,bulk) ./tests/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
-	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 -p 2 $(call skip) ./...
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) ./tests/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
+	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 $(call skip) ./...
 	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=$(TAGS),interop \
 		-run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop)
 

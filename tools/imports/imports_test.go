@@ -10,6 +10,7 @@ import (
 	"go/token"
 	"io"
 	"maps"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -161,6 +162,10 @@ func list(t *testing.T) []pkg {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// Go repeats a test if a directory that it listed has changed, but does not see what go list reads. A new package
+		// appears in the parent.
+		_, _ = os.ReadDir(p.Dir)
+		_, _ = os.ReadDir(filepath.Dir(p.Dir))
 		all = append(all, p)
 	}
 }

@@ -58,7 +58,8 @@ func declaredTests(tree fs.FS) (tests []testID, err error) {
 			return err
 		}
 		name := entry.Name()
-		if entry.IsDir() && (name[0] == '.' || name == "testdata" || name == "node_modules" || file == "bin") {
+		isOutput := file == "bin" || file == "data"
+		if entry.IsDir() && (name[0] == '.' || name == "testdata" || name == "node_modules" || isOutput) {
 			return fs.SkipDir
 		}
 		if !strings.HasSuffix(name, "_test.go") {

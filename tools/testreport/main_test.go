@@ -154,3 +154,32 @@ func TestLastMessages_SkipsContinuationLines(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestOmitted_GroupsSkipsByReasonAndCountsWhatIsLeft(t *testing.T) {
+	results := []result{
+		{testID: testID{"a", "TestA"}, Outcome: "pass", Shortened: true},
+		{testID: testID{"a", "TestB"}, Outcome: "skip", Shortened: true, Reason: "a_test.go:1: too slow"},
+	}
+	for _, n := range []string{"1", "2", "3", "4", "5"} {
+		reason := "a_test.go:" + n + ": no disk"
+		results = append(results, result{testID: testID{"a", "TestA/" + n}, Outcome: "skip", Reason: reason})
+	}
+	dir := t.TempDir()
+	if err := save(filepath.Join(dir, "quick.json"), results); err != nil {
+		t.Fatal(err)
+	}
+	var source, out strings.Builder
+	for _, name := range []string{"TestA", "TestB", "TestC", "TestSoakD"} {
+		source.WriteString("func " + name + "(t *testing.T) {}\n")
+	}
+	err := printOmitted(&out, fstest.MapFS{"a/a_test.go": {Data: []byte(source.String())}}, dir)
+	for text, want := range map[string]bool{
+		"\n  no disk\n    a TestA/1\n    a TestA/2\n    a TestA/3\n    and 2 more": true,
+
+		"too slow": false, "run: 1, of which 1 in": true, "full form and 2 more": true, "soak: 1 more": true,
+	} {
+		if err != nil || strings.Contains(out.String(), text) != want {
+			t.Errorf("printed %q: %v, %v\n%s", text, !want, err, &out)
+		}
+	}
+}

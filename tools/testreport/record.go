@@ -113,9 +113,6 @@ func (r *recorder) finish(id testID, outcome string, seconds float64) {
 	res := result{testID: id, Outcome: outcome, Seconds: seconds, Shortened: t.shortened}
 	if outcome == "skip" && last > 0 {
 		res.Reason = strings.TrimSpace(t.lines[last-1])
-		if !t.shortened {
-			fmt.Fprintf(r.out, "skip\t%v: %s\n", id, res.Reason)
-		}
 	}
 	if outcome == "fail" {
 		res.Reason = lastMessages(t.lines)

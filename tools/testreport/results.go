@@ -56,6 +56,22 @@ func load(path string) (results []result, err error) {
 	return results, nil
 }
 
+// loadAll joins the results of the files in dir whose names begin with prefix.
+func loadAll(dir, prefix string) (results []result, err error) {
+	files, err := filepath.Glob(filepath.Join(dir, prefix+"*.json"))
+	if err != nil {
+		return nil, err
+	}
+	for _, file := range files {
+		more, err := load(file)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, more...)
+	}
+	return results, nil
+}
+
 func printShortened(out io.Writer, path string) error {
 	results, err := load(path)
 	if err != nil {

@@ -20,20 +20,13 @@ const quickTarget = "quick"
 
 // summarize reads what tools/stage and the record command saved in dir.
 func summarize(out io.Writer, tree fs.FS, dir string, stages []string) error {
-	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
+	results, err := loadAll(dir, "")
 	if err != nil {
 		return err
 	}
-	var results, quick []result
-	for _, file := range files {
-		more, err := load(file)
-		if err != nil {
-			return err
-		}
-		results = append(results, more...)
-		if strings.HasPrefix(filepath.Base(file), quickTarget) {
-			quick = append(quick, more...)
-		}
+	quick, err := loadAll(dir, quickTarget)
+	if err != nil {
+		return err
 	}
 	printSlowest(out, results)
 	budgets, err := loadBudgets(tree)
@@ -45,7 +38,8 @@ func summarize(out io.Writer, tree fs.FS, dir string, stages []string) error {
 		return err
 	}
 	err = errors.Join(printStages(out, dir, stages, budgets), checkComplete(tree, declared, results))
-	printTiers(out, declared, quick)
+	tiers := countTiers(declared, quick)
+	fmt.Fprintf(out, "\nTests by tier: %d in make test, %d more in CI, %d in make soak\n", tiers.quick, tiers.ci, tiers.soak)
 	count := map[string]int{}
 	for _, r := range results {
 		count[r.Outcome]++
@@ -62,24 +56,35 @@ func printSlowest(out io.Writer, results []result) {
 	}
 }
 
-// printTiers counts the tests by the first tier in which they run.
-func printTiers(out io.Writer, declared []testID, quick []result) {
-	ranQuickly := map[testID]bool{}
+// tierCounts counts tests by the first tier in which they run.
+type tierCounts struct {
+	quick, ci, soak int
+	// shortened is how many of the quick tests ran in a short form.
+	shortened int
+}
+
+func countTiers(declared []testID, quick []result) (counts tierCounts) {
+	ranQuickly, shortened := map[testID]bool{}, map[testID]bool{}
 	for _, r := range quick {
 		ranQuickly[r.testID] = r.Outcome != "skip"
+		if r.Shortened {
+			shortened[r.topLevel()] = true
+		}
 	}
-	var inQuick, inCI, inSoak int
 	for _, id := range declared {
 		switch {
 		case id.isSoak():
-			inSoak++
+			counts.soak++
 		case ranQuickly[id]:
-			inQuick++
+			counts.quick++
+			if shortened[id] {
+				counts.shortened++
+			}
 		default:
-			inCI++
+			counts.ci++
 		}
 	}
-	fmt.Fprintf(out, "\nTests by tier: %d in make test, %d more in CI, %d in make soak\n", inQuick, inCI, inSoak)
+	return counts
 }
 
 // printStages returns an error if a stage did not pass. CPU time varies with the machine, so a stage that is over its
