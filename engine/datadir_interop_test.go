@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -29,6 +30,7 @@ func runTool(t *testing.T, name string, args ...string) {
 // mountImage mounts a new file system of 320 MiB, or skips the test where that is not permitted.
 func mountImage(t *testing.T, kind string) string {
 	t.Helper()
+	testsize.Invasive(t)
 	if _, err := exec.LookPath("mkfs." + kind); err != nil {
 		t.Skip(err)
 	}

@@ -1,8 +1,9 @@
-// Package testsize is how unit tests read the -short flag. It marks each test that the flag shortens, so that CI can
+// Package testsize is how tests read the -short flag. It marks each test that the flag shortens, so that CI can
 // find those tests in the output of go test -json and repeat them in full. It also keeps soak tests out of ordinary runs.
 package testsize
 
 import (
+	"errors"
 	"flag"
 	"os"
 	"strings"
@@ -37,6 +38,26 @@ func SkipIfQuick(t testing.TB) {
 		t.Attr("shortened", "true")
 		t.Skip("too slow for make test; make unit runs it")
 	}
+}
+
+// ErrInvasive is why fixtures refuse to work under -short.
+var ErrInvasive = errors.New("with -short, tests mount nothing, create no cgroups and build no releases")
+
+// Invasive skips the test under -short. A fixture calls it before it mounts a file system, creates a cgroup or builds a
+// release. It marks the test as Short does.
+func Invasive(t testing.TB) {
+	t.Helper()
+	if Short(t) {
+		t.Skip(ErrInvasive)
+	}
+}
+
+// CheckInvasive is Invasive for a fixture that programs use too. It returns ErrInvasive in a test under -short.
+func CheckInvasive() error {
+	if testing.Testing() && flag.Parsed() && testing.Short() {
+		return ErrInvasive
+	}
+	return nil
 }
 
 // Soak skips a test named TestSoak unless the -run pattern asks for such tests, so that go test ./... leaves them out.

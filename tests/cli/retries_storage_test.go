@@ -43,9 +43,7 @@ func TestSoakGroups_CompactionKeepsAMessageThatWaitsForItsRetry(t *testing.T) {
 
 func TestGroups_RetryAndDeadLetterLoseNothingOnAFullOrHungDisk(t *testing.T) {
 	t.Parallel()
-	disk, err := sickdisk.New(1 << 30)
-	harness.Check(t, err)
-	t.Cleanup(func() { harness.Check(t, disk.Close()) })
+	disk := sickdisk.Mount(t, 1<<30)
 	f := site.Prepare(t, site.Options{})
 	n := f.Nodes[0]
 	n.LogPath, n.DataDir = n.DataDir+".log", filepath.Join(disk.Dir(), n.Name)

@@ -12,15 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 )
 
 // The unit tests of both commands have the same disk on a simulated clock.
 func TestSoakBenchAndDoctorShowAStallingDisk(t *testing.T) {
-	disk, err := sickdisk.New(1 << 30)
-	harness.Check(t, err)
-	t.Cleanup(func() { harness.Check(t, disk.Close()) })
+	disk := sickdisk.Mount(t, 1<<30)
 	d := startIn(t, filepath.Join(disk.Dir(), "data"))
 	var stalls sync.WaitGroup
 	t.Cleanup(stalls.Wait)

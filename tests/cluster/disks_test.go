@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -19,14 +20,7 @@ func mount(t *testing.T, dir string, mib int) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", mib)); err != nil {
-		t.Skipf("mounting is not permitted here (%v): engine TestNode_AFollowerLeavesFree... needs none", err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-			t.Errorf("unmounting %s: %v", dir, err)
-		}
-	})
+	mounts.Tmpfs(t, dir, mib)
 	probe, err := os.OpenFile(filepath.Join(dir, "probe"), os.O_CREATE|os.O_WRONLY|unix.O_DIRECT, 0o600)
 	if err != nil {
 		t.Skipf("this kernel's tmpfs can't be written past the page cache: %v", err)

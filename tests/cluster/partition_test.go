@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -170,6 +171,7 @@ var networks atomic.Int32
 
 func startInNamespaces(t *testing.T) (*rig, *namespaces) {
 	t.Helper()
+	testsize.Invasive(t)
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skip("there is no ip command: partitions in TestPartition go through a proxy and need none")
 	}

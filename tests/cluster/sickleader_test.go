@@ -39,9 +39,7 @@ func startOnSickDisks(t *testing.T, config site.Config, dirOn func(*testing.T, *
 	var dirs []string
 	var disks []*sickdisk.Disk
 	for range harness.ClusterSize {
-		d, err := sickdisk.New(1 << 30)
-		harness.Check(t, err)
-		t.Cleanup(func() { harness.Check(t, d.Close()) })
+		d := sickdisk.Mount(t, 1<<30)
 		disks, dirs = append(disks, d), append(dirs, dirOn(t, d))
 	}
 	r := prepare(t, site.Options{Kafka: true, Config: config})

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
@@ -46,7 +48,7 @@ type version struct {
 	name, commit string
 	// level is the highest feature level that it supports.
 	level feature.Level
-	// source is its root directory, or empty if git history lacks the commit.
+	// source is its root directory, or empty under -short and if git history lacks the commit.
 	source string
 
 	built    sync.Once
@@ -58,6 +60,7 @@ type version struct {
 var root, scratch string
 
 func TestMain(m *testing.M) {
+	flag.Parse()
 	if err := findSources(); err != nil {
 		fmt.Fprintln(os.Stderr, "compat:", err)
 		os.Exit(1)
@@ -78,6 +81,16 @@ func findSources() (err error) {
 		return err
 	}
 	current.source = root
+	if testsize.CheckInvasive() == nil {
+		if err := extractReleases(); err != nil {
+			return err
+		}
+	}
+	scratch, err = os.MkdirTemp("", "mortarmq-compat-")
+	return err
+}
+
+func extractReleases() (err error) {
 	for _, r := range releases {
 		if _, err := tool(root, "git", "cat-file", "-e", r.commit); err != nil {
 			fmt.Printf(noHistory+"(%v)\n", r.name, err)
@@ -89,8 +102,7 @@ func findSources() (err error) {
 			return err
 		}
 	}
-	scratch, err = os.MkdirTemp("", "mortarmq-compat-")
-	return err
+	return nil
 }
 
 func (v *version) extract(out string) error {
@@ -166,6 +178,7 @@ func needSource(t *testing.T, release *version) {
 func (v *version) skipIfMissing(t *testing.T) {
 	t.Helper()
 	if v.source == "" {
+		testsize.Invasive(t)
 		t.Skipf("release %s is not in this tree's git history", v.name)
 	}
 }

@@ -50,6 +50,7 @@ func TestReleases_Build(t *testing.T) {
 // needPrograms builds the broker and the command line, which nearly every test needs.
 func (v *version) needPrograms(t *testing.T) {
 	t.Helper()
+	v.skipIfMissing(t)
 	v.built.Do(func() {
 		var dir string
 		dir, v.buildErr = v.buildCommands("mortard", "mortarmq")

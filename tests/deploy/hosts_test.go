@@ -19,6 +19,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -38,6 +39,7 @@ type host struct {
 }
 
 func newNetwork(t *testing.T, names ...string) *network {
+	testsize.Invasive(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create namespaces")
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -95,6 +96,7 @@ func runContainer(t *testing.T, spec *specs.Spec) (cli func(args ...string) stri
 }
 
 func TestInteropSeccomp_OnlyTheDerivedProfileGivesTheBrokerIOUring(t *testing.T) {
+	testsize.Invasive(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root can run a container")
 	}

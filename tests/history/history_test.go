@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 var commit = flag.String("commit", "", "test the programs and clients of this commit instead of the working tree")
@@ -51,6 +53,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 		plan.AddStalls()
 	}
 	if slices.Contains(events, olderNodes) && *commit == "" {
+		testsize.Invasive(t)
 		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", lastBlockingRelease); err != nil {
 			t.Skipf("release %s is not in this tree's git history", lastBlockingRelease)
 		}

@@ -16,7 +16,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -29,6 +28,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -379,10 +379,7 @@ func TestInteropImport_MovesFromKafkaAndBack(t *testing.T) {
 func TestInteropImport_WaitsOnAFullDiskAndVerifyFindsPlantedRecords(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := syscall.Mount("none", dir, "tmpfs", 0, "size=128m"); err != nil {
-		t.Skipf("cannot mount a small file system: %v", err)
-	}
-	t.Cleanup(func() { check(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	mounts.Tmpfs(t, dir, 128)
 	f := site.Prepare(t, site.Options{Kafka: true})
 	f.Nodes[0].DataDir = filepath.Join(dir, "data")
 	f.Start().AwaitFeatures()

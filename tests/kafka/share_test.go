@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -24,6 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -439,10 +439,7 @@ func TestShareGroup_CrossesTheGapsOfCompaction(t *testing.T) {
 func TestShareGroup_StartsAndAcknowledgesOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := syscall.Mount("none", dir, "tmpfs", 0, "size=128m"); err != nil {
-		t.Skipf("cannot mount a small file system: %v", err)
-	}
-	t.Cleanup(func() { check(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	mounts.Tmpfs(t, dir, 128)
 	f := site.Prepare(t, site.Options{Kafka: true})
 	f.Nodes[0].DataDir = filepath.Join(dir, "data")
 	f.Start().AwaitFeatures()

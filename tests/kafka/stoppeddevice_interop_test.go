@@ -113,10 +113,7 @@ func (s *steadyTraffic) startProgram(topic string, cmd *exec.Cmd) {
 func startOnSickDisks(t *testing.T) (*site.Fixture, []*sickdisk.Disk) {
 	var disks []*sickdisk.Disk
 	for range harness.ClusterSize {
-		d, err := sickdisk.New(1 << 30)
-		check(t, err)
-		t.Cleanup(func() { check(t, d.Close()) })
-		disks = append(disks, d)
+		disks = append(disks, sickdisk.Mount(t, 1<<30))
 	}
 	config := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil, "journal_file_bytes": nil}
 	f := site.Prepare(t, site.Options{Nodes: len(disks), Kafka: true, Config: config})

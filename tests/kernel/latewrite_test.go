@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/latewritetest"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -51,9 +52,9 @@ func TestLateWrite_ChangesNothingThatTheNextBrokerAcknowledges(t *testing.T) {
 // A restarted container gets a new overlay, whose leases know nothing of the files that were open in the old one.
 func TestLateWrite_IsAwaitedThroughANewOverlay(t *testing.T) {
 	r := prepare(t, "ext4", 1)
-	r.Brokers.Nodes[0].DataDir = filepath.Join(mountOverlay(t, r.Disk.Dir()), "data")
+	r.Brokers.Nodes[0].DataDir = filepath.Join(mounts.Overlay(t, r.Disk.Dir()), "data")
 	r.Kill()
-	r.Brokers.Nodes[0].DataDir = filepath.Join(mountOverlay(t, r.Disk.Dir()), "data")
+	r.Brokers.Nodes[0].DataDir = filepath.Join(mounts.Overlay(t, r.Disk.Dir()), "data")
 	r.CheckSuccessor()
 }
 
@@ -63,7 +64,7 @@ func TestLateWrite_CopiesNothingUpFromALowerLayer(t *testing.T) {
 	lower := filepath.Join(dir, "lower", segment)
 	harness.Check(t, os.MkdirAll(filepath.Dir(lower), 0o750))
 	harness.Check(t, os.WriteFile(lower, []byte("records"), 0o600))
-	harness.Check(t, latewrite.Wait(latewrite.OS{}, mountOverlay(t, dir)))
+	harness.Check(t, latewrite.Wait(latewrite.OS{}, mounts.Overlay(t, dir)))
 	if _, err := os.Stat(filepath.Join(dir, "upper", segment)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the segment was copied up: %v", err)
 	}

@@ -11,12 +11,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 )
 
 // A mapping refers to the file beneath the overlay, so it does not keep the kernel from granting a lease.
 func TestShrink_LeavesAMappedFileOnAnOverlayWhole(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(mountOverlay(t, t.TempDir()), "segment")
+	path := filepath.Join(mounts.Overlay(t, t.TempDir()), "segment")
 	content := bytes.Repeat([]byte{7}, 2*ring.ShrinkAlignment)
 	harness.Check(t, os.WriteFile(path, content, 0o600))
 	f, err := os.Open(path)
@@ -36,17 +37,4 @@ func TestShrink_LeavesAMappedFileOnAnOverlayWhole(t *testing.T) {
 	if !bytes.Equal(mapped, content) {
 		t.Error("the mapping has changed")
 	}
-}
-
-// mountOverlay mounts an overlay whose layers are in dir, and returns its root. It skips the test if it cannot.
-func mountOverlay(t *testing.T, dir string) string {
-	lower, upper, root := filepath.Join(dir, "lower"), filepath.Join(dir, "upper"), t.TempDir()
-	work, err := os.MkdirTemp(dir, "work")
-	harness.Check(t, errors.Join(err, os.MkdirAll(lower, 0o750), os.MkdirAll(upper, 0o750)))
-	options := "index=off,lowerdir=" + lower + ",upperdir=" + upper + ",workdir=" + work
-	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
-		t.Skipf("an overlay needs root, and layers that are not on another overlay: %v", err)
-	}
-	t.Cleanup(func() { harness.Check(t, unix.Unmount(root, unix.MNT_DETACH)) })
-	return root
 }

@@ -38,12 +38,7 @@ func awaitOps(t *testing.T, r *ring.Ring) {
 
 func TestBufferedWrite_ThatWaitsForTheDeviceLeavesTheRingsThreadFree(t *testing.T) {
 	t.Parallel()
-	if err := sickdisk.Supported(); err != nil {
-		t.Skip(err)
-	}
-	disk, err := sickdisk.New(64 << 20)
-	harness.Check(t, err)
-	t.Cleanup(func() { harness.Check(t, disk.Close()) })
+	disk := sickdisk.Mount(t, 64<<20)
 	f, err := os.Create(filepath.Join(disk.Dir(), "segment"))
 	harness.Check(t, err)
 	defer f.Close()

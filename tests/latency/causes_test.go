@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/cluster"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/cgrouptest"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -111,25 +111,15 @@ func TestSoakCause_ASlowLink(t *testing.T) {
 	}
 }
 
-// newCPUQuota creates a cgroup below the test's own that may run for 2 ms in every 100, and returns its directory.
-func newCPUQuota(t *testing.T) string {
-	own, err := os.ReadFile("/proc/self/cgroup")
-	harness.Check(t, err)
-	var parent, file, quota string
-	if v1 := regexp.MustCompile(`(?m)^\d+:cpu(?:,cpuacct)?:(.*)$`).FindSubmatch(own); v1 != nil {
-		parent, file, quota = "/sys/fs/cgroup/cpu"+string(v1[1]), "cpu.cfs_quota_us", "2000"
-	} else if v2 := regexp.MustCompile(`(?m)^0::(.*)$`).FindSubmatch(own); v2 != nil {
-		parent, file, quota = "/sys/fs/cgroup"+string(v2[1]), "cpu.max", "2000 100000"
+// newCPUQuota creates a cgroup that may run for 2 ms in every 100.
+func newCPUQuota(t *testing.T) cgrouptest.Group {
+	cgroup := cgrouptest.New(t, "cpu")
+	if cgroup.V2 {
+		cgroup.Set("cpu.max", "2000 100000")
+	} else {
+		cgroup.Set("cpu.cfs_quota_us", 2000)
 	}
-	dir, err := os.MkdirTemp(parent, "mortarmq-test-")
-	if err == nil {
-		t.Cleanup(func() { harness.Check(t, os.Remove(dir)) })
-		err = os.WriteFile(filepath.Join(dir, file), []byte(quota), 0o600)
-	}
-	if err != nil {
-		t.Skipf("cannot create a cgroup with a CPU quota: %v", err)
-	}
-	return dir
+	return cgroup
 }
 
 func TestSoakCause_ACPUQuota(t *testing.T) {
@@ -137,7 +127,7 @@ func TestSoakCause_ACPUQuota(t *testing.T) {
 	cgroup := newCPUQuota(t) // first, so that it is removed after the broker has ended
 	f := site.Start(t, site.Options{})
 	publishSteadily(t, f)
-	harness.Check(t, os.WriteFile(filepath.Join(cgroup, "cgroup.procs"), fmt.Append(nil, f.Broker().PID()), 0o600))
+	cgroup.Add(f.Broker().PID())
 	wantCause(t, f, "cpu", "CPU quota")
 }
 

@@ -21,19 +21,9 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-func newDisk(t *testing.T, size int64) *sickdisk.Disk {
-	if err := sickdisk.Supported(); err != nil {
-		t.Skip(err)
-	}
-	d, err := sickdisk.New(size)
-	check(t, err)
-	t.Cleanup(func() { check(t, d.Close()) })
-	return d
-}
-
 func TestSplit_RefusesTooLittleSpaceBeforeItWrites(t *testing.T) {
 	t.Parallel()
-	disk, dir := newDisk(t, 100<<20), t.TempDir()
+	disk, dir := sickdisk.Mount(t, 100<<20), t.TempDir()
 	_, from := smallBackup(t)
 	device := filepath.Join(dir, "shard-2")
 	check(t, os.Symlink(disk.Dir(), device))
@@ -170,7 +160,7 @@ func TestSoakSplit_SurvivesFrequentPowerCuts(t *testing.T) {
 // testPowerCuts finishes both passes from what the device holds after about every so many flushes, and at their ends.
 func testPowerCuts(t *testing.T, flushesPerCut int64) {
 	t.Parallel()
-	disk := newDisk(t, 120<<20)
+	disk := sickdisk.Mount(t, 120<<20)
 	flushes := func() int64 {
 		stats, err := disk.Stats()
 		check(t, err)

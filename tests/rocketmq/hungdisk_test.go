@@ -21,9 +21,7 @@ import (
 func TestHungDisk_EveryGatewayCallEnds(t *testing.T) {
 	t.Parallel()
 	f := site.Prepare(t, site.Options{RocketMQ: true, Kafka: true, Config: site.Config{"event_loops": 1}})
-	disk, err := sickdisk.New(1 << 30)
-	check(t, err)
-	t.Cleanup(func() { check(t, disk.Close()) })
+	disk := sickdisk.Mount(t, 1<<30)
 	n := f.Nodes[0]
 	n.LogPath, n.DataDir = n.DataDir+".log", filepath.Join(disk.Dir(), n.Name)
 	f.Start()

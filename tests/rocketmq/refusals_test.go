@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -37,10 +38,7 @@ func (p *peer) sendUntil(code pb.Code, stored *int64) {
 func TestSend_ToAFullDiskIsRefusedAndNeverStored(t *testing.T) {
 	t.Parallel()
 	disk := t.TempDir()
-	if err := unix.Mount("none", disk, "tmpfs", 0, "size=200m"); err != nil {
-		t.Skipf("mounting is not permitted here: %v", err)
-	}
-	t.Cleanup(func() { check(t, unix.Unmount(disk, unix.MNT_DETACH)) })
+	mounts.Tmpfs(t, disk, 200)
 	f := site.Prepare(t, site.Options{RocketMQ: true, Config: site.Config{"shards": 1}})
 	f.Nodes[0].DataDir = filepath.Join(disk, "data")
 	native(t, f.Start().Addrs(), "", "jobs")

@@ -17,10 +17,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/loopdev"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
-// Supported returns an error that says what this host lacks for a Disk.
+// Supported returns an error that says what this host lacks for a Disk. It also fails in a test under -short.
 func Supported() error {
+	if err := testsize.CheckInvasive(); err != nil {
+		return err
+	}
 	if os.Geteuid() != 0 {
 		return errors.New("stalling a disk needs root")
 	}

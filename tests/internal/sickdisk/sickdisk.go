@@ -13,16 +13,26 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // ErrUnsupported means that this host cannot provide a Disk.
 var ErrUnsupported = errors.New("disk faults need root, /dev/fuse, loop devices, mkfs.ext4 and umount")
 
-// Supported returns an error that wraps ErrUnsupported if the host lacks something that New needs.
-func Supported() error { return supported() }
+// Supported returns an error that wraps ErrUnsupported if the host lacks something that New needs. It also fails in a
+// test under -short.
+func Supported() error {
+	if err := testsize.CheckInvasive(); err != nil {
+		return err
+	}
+	return supported()
+}
 
 var supported = sync.OnceValue(func() error {
 	if err := probeHost(); err != nil {
@@ -73,6 +83,19 @@ func New(size int64) (*Disk, error) {
 		return nil, errors.Join(fmt.Errorf("mounting a disk: %w", err), d.Close())
 	}
 	return d, nil
+}
+
+// Mount is New for a test, which it skips if that is not supported. The disk is closed when the test ends.
+func Mount(t testing.TB, size int64) *Disk {
+	t.Helper()
+	testsize.Invasive(t)
+	if err := Supported(); err != nil {
+		t.Skip(err)
+	}
+	d, err := New(size)
+	harness.Check(t, err)
+	t.Cleanup(func() { harness.Check(t, d.Close()) })
+	return d
 }
 
 func (d *Disk) mount() (err error) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,11 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/cgrouptest"
 )
 
 const (
-	blkioRoot = "/sys/fs/cgroup/blkio"
 	// throttledBytes is just enough for XFS. Only blocks that have been written take memory.
 	throttledBytes = 320 << 20
 
@@ -34,8 +36,9 @@ const (
 //
 // It belongs to a test, which its methods fail on an error. A test that is killed leaves the mount and the cgroup.
 type Throttled struct {
-	t           testing.TB
-	dir, cgroup string
+	t      testing.TB
+	dir    string
+	cgroup cgrouptest.Group
 	// device is the loop device's number, as major:minor.
 	device string
 }
@@ -44,21 +47,18 @@ type Throttled struct {
 // Create it before the processes that use it, so that they end first.
 func NewThrottled(t testing.TB, fileSystem string) *Throttled {
 	t.Helper()
+	testsize.Invasive(t)
 	program, err := exec.LookPath("mkfs." + fileSystem)
 	if err == nil {
-		err = errors.Join(Supported(), unix.Access(blkioRoot+"/blkio.throttle.write_bps_device", unix.W_OK))
+		err = Supported()
 	}
 	if err != nil {
-		t.Skipf("a throttled disk needs root, loop devices, mkfs.%s and cgroup v1's blkio: %v", fileSystem, err)
+		t.Skipf("a throttled disk needs root, loop devices and mkfs.%s: %v", fileSystem, err)
 	}
 	d := &Throttled{t: t, dir: t.TempDir()}
 	d.mount(program, fileSystem)
-	d.cgroup, err = os.MkdirTemp(blkioRoot, "mortarmq-")
-	harness.Check(t, err)
-	t.Cleanup(func() {
-		d.Lift()
-		await.Until(t, "the cgroup is removed", func() error { return os.Remove(d.cgroup) })
-	})
+	d.cgroup = cgrouptest.New(t, "io")
+	t.Cleanup(d.Lift)
 	d.Lift() // the kernel counts a device's writes only once a limit has been set
 	return d
 }
@@ -89,11 +89,6 @@ func (d *Throttled) mount(program, fileSystem string) {
 // Dir returns the root of the file system.
 func (d *Throttled) Dir() string { return d.dir }
 
-func (d *Throttled) set(file string, value any) {
-	d.t.Helper()
-	harness.Check(d.t, os.WriteFile(filepath.Join(d.cgroup, file), fmt.Append(nil, value), 0))
-}
-
 func (d *Throttled) sync() {
 	dir, err := os.Open(d.dir)
 	harness.Check(d.t, err)
@@ -101,16 +96,24 @@ func (d *Throttled) sync() {
 }
 
 // Add subjects a process to the limits, and counts its requests from now on.
-func (d *Throttled) Add(pid int) { d.set("cgroup.procs", pid) }
+func (d *Throttled) Add(pid int) { d.cgroup.Add(pid) }
 
 // LimitBytes limits the bytes that the added processes write per second.
-func (d *Throttled) LimitBytes(perSecond int) {
-	d.set("blkio.throttle.write_bps_device", fmt.Sprint(d.device, " ", perSecond))
-}
+func (d *Throttled) LimitBytes(perSecond int) { d.limit("bps", perSecond) }
 
 // LimitWrites limits their number of writes per second.
-func (d *Throttled) LimitWrites(perSecond int) {
-	d.set("blkio.throttle.write_iops_device", fmt.Sprint(d.device, " ", perSecond))
+func (d *Throttled) LimitWrites(perSecond int) { d.limit("iops", perSecond) }
+
+// limit sets the limit on writes in the unit "bps" or "iops". Zero removes it.
+func (d *Throttled) limit(unit string, perSecond int) {
+	switch {
+	case !d.cgroup.V2:
+		d.cgroup.Set("blkio.throttle.write_"+unit+"_device", fmt.Sprint(d.device, " ", perSecond))
+	case perSecond == 0:
+		d.cgroup.Set("io.max", fmt.Sprintf("%s w%s=max", d.device, unit))
+	default:
+		d.cgroup.Set("io.max", fmt.Sprintf("%s w%s=%d", d.device, unit, perSecond))
+	}
 }
 
 // Lift removes the limits, also for the writes that are waiting.
@@ -120,22 +123,36 @@ func (d *Throttled) Lift() {
 }
 
 // ReadBytes returns how much the added processes have asked the device to read.
-func (d *Throttled) ReadBytes() int64 { return d.submittedBytes("Read") }
+func (d *Throttled) ReadBytes() int64 { return d.transferredBytes("Read", "rbytes") }
 
-// WrittenBytes returns how much they have asked it to write, including what the limit still holds.
-func (d *Throttled) WrittenBytes() int64 { return d.submittedBytes("Write") }
+// WrittenBytes returns how much they have asked it to write. Only cgroup v1 includes what the limit still holds.
+func (d *Throttled) WrittenBytes() int64 { return d.transferredBytes("Write", "wbytes") }
 
-func (d *Throttled) submittedBytes(direction string) (bytes int64) {
-	d.t.Helper()
-	text, err := os.ReadFile(filepath.Join(d.cgroup, "blkio.throttle.io_service_bytes"))
-	harness.Check(d.t, err)
-	for line := range strings.Lines(string(text)) {
-		if count, ok := strings.CutPrefix(line, d.device+" "+direction); ok {
-			_, err = fmt.Sscan(count, &bytes)
-			harness.Check(d.t, err)
-		}
+func (d *Throttled) transferredBytes(v1Key, v2Key string) int64 {
+	if d.cgroup.V2 {
+		return d.readCounter(filepath.Join(d.cgroup.Dir, "io.stat"), d.device+" .*"+v2Key+"=")
 	}
-	return bytes
+	return d.readCounter(filepath.Join(d.cgroup.Dir, "blkio.throttle.io_service_bytes"), d.device+" "+v1Key+" ")
+}
+
+// submittedBytes returns a count of an added process's writes that includes those which the limit holds.
+func (d *Throttled) submittedBytes(pid int) int64 {
+	if d.cgroup.V2 {
+		return d.readCounter(fmt.Sprintf("/proc/%d/io", pid), "write_bytes: ")
+	}
+	return d.WrittenBytes()
+}
+
+// readCounter returns the number that follows a pattern at the start of a line of a file, or 0 if no line matches.
+func (d *Throttled) readCounter(path, pattern string) (count int64) {
+	d.t.Helper()
+	text, err := os.ReadFile(path)
+	harness.Check(d.t, err)
+	if match := regexp.MustCompile(`(?m)^` + pattern + `(\d+)`).FindSubmatch(text); match != nil {
+		_, err = fmt.Sscan(string(match[1]), &count)
+		harness.Check(d.t, err)
+	}
+	return count
 }
 
 // KillDuringWrite calls write, which must make the broker write at least LateWriteBytes at once, and kills the broker
@@ -151,9 +168,9 @@ func (d *Throttled) KillDuringWrite(broker *harness.Daemon, write func()) bool {
 	d.sync()
 	d.Add(broker.PID())
 	d.LimitBytes(heldBytesPerSecond)
-	before := d.WrittenBytes()
+	before := d.submittedBytes(broker.PID())
 	write()
-	await.True(d.t, "the write is held", func() bool { return d.WrittenBytes()-before >= LateWriteBytes })
+	await.True(d.t, "the write is held", func() bool { return d.submittedBytes(broker.PID())-before >= LateWriteBytes })
 	go broker.Kill()
 	select {
 	case <-broker.Exited():
