@@ -12,8 +12,11 @@ jobs:
     timeout-minutes: 120
     container:
       image: golang:1.26-trixie
-      # The tests use io_uring, mount file systems and create network namespaces.
-      options: --privileged --init
+      # The tests use io_uring, mount file systems, and create cgroups and network namespaces. Chromium needs /dev/shm.
+      options: --privileged --init --cgroupns private --shm-size 1g
+      volumes:
+        # The container's overlayfs has no usable file leases, and cannot be the upper layer of another overlay.
+        - ci-tmp:/tmp
     env:
       # The checkout belongs to the runner's user, and the container runs as root.
       GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
@@ -21,4 +24,5 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the release guard builds every release from the history
+      - run: .ci/prepare-container
       - run: .ci/run
