@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -59,6 +60,11 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 		}
 	}
 	return s, nil
+}
+
+// FindMessageAges returns the age of the next message at each position; see coord.Coordinator.FindMessageAges.
+func (e *Engine) FindMessageAges(ctx context.Context, positions []coord.Position) ([]stat.MessageAge, error) {
+	return e.coord.FindMessageAges(ctx, positions)
 }
 
 // shardStats returns a shard's figures, including the scrub statistics of the engines that this node had open before it

@@ -175,6 +175,10 @@ type GroupStats struct {
 	// counts as due if it was stored before this process started and the group has not reached it. If only some
 	// messages in a range of delayed ones are due, their number is estimated, and is at least 1.
 	Due uint64
+	// LagMs is how long the oldest message that the group has yet to finish has been due, or 0 if there is none. It is
+	// valid only if LagMeasured is set, which it is not on a follower, or before a backlog on disk has been read.
+	LagMs       int64
+	LagMeasured bool
 	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node
 	// began to lead.
 	HandoverTimeouts uint64
@@ -266,6 +270,8 @@ type GroupPartitionStats struct {
 	LastSeq  uint64
 	Lag      uint64
 	InFlight uint64
+	// LagMs is GroupStats.LagMs for this partition alone.
+	LagMs int64
 	// Unsettled has the ranges of messages that have neither a committed acknowledgement nor a committed drop. It is
 	// set only if the Query asks for it. A broadcast group reports none, because each member has its own ranges.
 	Unsettled []ledger.Range

@@ -257,7 +257,7 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 	for i, m := range n.Members {
 		g.Members[i].Lag, g.Members[i].InFlight = m.Lag, m.InFlight
 	}
-	g.Skipped = n.Skipped
+	g.Skipped, g.LagMs, g.LagMeasured = n.Skipped, n.LagMs, n.LagMeasured
 	if g.Settings.Paused && g.State != "deleting" {
 		g.State = "paused"
 	}
@@ -266,7 +266,7 @@ func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 	}
 	for i, from := range n.Parts {
 		p := &g.Parts[i]
-		p.AckFloor, p.LastSeq, p.Lag = from.AckFloor, from.LastSeq, from.Lag
+		p.AckFloor, p.LastSeq, p.Lag, p.LagMs = from.AckFloor, from.LastSeq, from.Lag, from.LagMs
 		p.InFlight, p.Unsettled, p.Stall = from.InFlight, from.Unsettled, from.Stall
 	}
 	for _, p := range g.Parts { // a member has the highest lag and ownership epoch of its partitions

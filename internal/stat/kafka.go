@@ -62,7 +62,8 @@ type KafkaPartition struct {
 	End       int64 `json:"end"`
 	// Lag counts the retained messages from Committed on. It is 0 without a commit, because the client then chooses
 	// where to start.
-	Lag uint64 `json:"lag"`
+	Lag   uint64 `json:"lag"`
+	LagMs *int64 `json:"lag_ms,omitempty" doc:"The age of the first message from committed on; absent if unknown"`
 	// Member is the id of the member that the partition is assigned to, if any.
 	Member string `json:"member"`
 	// ReplicaGroup is set for a partition that is not in the home.

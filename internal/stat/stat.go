@@ -107,6 +107,8 @@ type Group struct {
 	Type  string `json:"type,omitempty"`
 	Stall *Stall `json:"stall,omitempty" doc:"Present while it has work and is not moving. Only the leader has it"`
 
+	LagMs *int64 `json:"lag_ms,omitempty" doc:"How long its oldest unfinished message has been due; absent if unknown"`
+
 	OldestDue *OldestDue `json:"oldest_due,omitempty" doc:"In a work queue: the job that has been due longest"`
 	LimitedBy string     `json:"limited_by,omitempty" doc:"The setting that holds jobs back now, which is not a stall"`
 
@@ -174,6 +176,8 @@ type GroupPartition struct {
 	LastSeq        uint64 `json:"last_seq"`
 	Lag            uint64 `json:"lag"`
 	InFlight       uint64 `json:"in_flight"`
+
+	LagMs *int64 `json:"lag_ms,omitempty" doc:"How long its oldest unfinished message has been due; absent if unknown"`
 
 	Unsettled []Range `json:"unsettled,omitempty"` // with unsettled=listed only
 

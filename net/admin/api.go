@@ -88,6 +88,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
 		Type: stat.TypeNative, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
+		LagMs: lagIfMeasured(g, g.LagMs),
 	}
 	for i := range g.Parts {
 		v.TotalLag += g.Parts[i].Lag
@@ -107,7 +108,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		part := GroupPartition{
 			Partition: i, Member: p.Member, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed,
 			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight, MemberStr: stat.IDString(p.Member),
-			Stall: p.Stall,
+			Stall: p.Stall, LagMs: lagIfMeasured(g, p.LagMs),
 		}
 		for _, r := range p.Unsettled {
 			part.Unsettled = append(part.Unsettled, Range{First: uint64(r.First), Last: uint64(r.Last)})
@@ -115,6 +116,14 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		v.Partitions = append(v.Partitions, part)
 	}
 	return v
+}
+
+// lagIfMeasured returns the JSON form of the lag of g or of one of its partitions.
+func lagIfMeasured(g *coord.GroupStats, ms int64) *int64 {
+	if !g.LagMeasured {
+		return nil
+	}
+	return &ms
 }
 
 func settingsOf(s *coord.GroupSettings) *GroupSettings {

@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"maps"
+
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -45,6 +47,14 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 		f.tags[tag] = true
 	}
 	return f
+}
+
+// equal reports whether two filters, which may be nil, match the same tags.
+func (f *tagFilter) equal(other *tagFilter) bool {
+	if f == nil || other == nil {
+		return f == other
+	}
+	return maps.Equal(f.tags, other.tags)
 }
 
 func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) *tagMatches {

@@ -15,6 +15,9 @@ const maxGapSkippedIndividually = 8
 // any change of p.Transactions.
 func (d *Loop) onStableEndMoved(p *partition) {
 	d.fetcher.WakeAfterCommit(&p.Partition)
+	if len(p.readers) > 0 {
+		d.lagSampler.ensureSweep()
+	}
 	stable := ledgerSeq(p.StableEnd())
 	for _, rd := range p.readers {
 		if rd.cur.Committed(stable) {

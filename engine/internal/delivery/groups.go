@@ -198,10 +198,9 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
 	rd.loop.ageSweeper.startVisits(rd)
+	rd.loop.lagSampler.invalidate(rd)
 	if g.workQueue != nil {
 		g.workQueue.limiter.countLeasesOf(rd.cur)
-		rd.oldestDueSample = new(oldestDueSample)
-		rd.loop.oldestDueSampler.scheduleSample(rd)
 	}
 	return rd
 }
@@ -239,8 +238,13 @@ func (s *Service) OnGroupConfigured(group uint16) {
 	if g == nil || m == nil {
 		return
 	}
+	oldFilter := g.filter
 	s.applySettings(g, &m.Settings)
+	tagsChanged := !g.filter.equal(oldFilter)
 	for rd := range g.readers() {
+		if tagsChanged {
+			rd.loop.lagSampler.invalidate(rd)
+		}
 		if g.paused {
 			rd.releaseColdReads()
 		}

@@ -49,7 +49,8 @@ type Loop struct {
 	leaseSaver           leaseSaver
 	delayScheduler       delayScheduler
 	ageSweeper           ageSweeper
-	oldestDueSampler     oldestDueSampler
+	lagSampler           lagSampler
+	ageFinder            ageFinder
 	timerStore           *timerstore.Store
 	nativeTxnManager     *txn.Manager
 	jobs                 *jobs.Manager
@@ -172,7 +173,7 @@ func newLoop(s *Service, journal int) *Loop {
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
-	d.oldestDueSampler.loop = d
+	d.lagSampler, d.ageFinder = newLagSampler(d), newAgeFinder(d)
 	d.timerStore = newTimerStore(d, limits.maxParcelBytes)
 	d.nativeTxnManager = s.nativeTxns.AddJournal(txn.LoopDeps{
 		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
@@ -323,7 +324,8 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	next = container.EarlierDeadline(next, d.jobs.Tick(now))
 	d.serveConsumers()
 	d.ageSweeper.tick()
-	d.oldestDueSampler.tick()
+	d.lagSampler.tick()
+	d.ageFinder.tick()
 	if at, ok := l.stateMachine.NextTimer(); ok && d.retriesReviewedThisTurn {
 		next = container.EarlierDeadline(next, max(at, now, 1))
 	}
@@ -366,9 +368,9 @@ func (d *Loop) nextMonotonicDeadline() time.Duration {
 	_, at := d.pullTimers.earliestDeadline()
 	for _, deadline := range [...]time.Duration{
 		d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline(), d.suspectDrainTimers.NextDeadline(),
-		d.ageSweeper.visitTimers.NextDeadline(), d.workQueueTimers.NextDeadline(), d.oldestDueSampler.nextDeadline(),
+		d.ageSweeper.visitTimers.NextDeadline(), d.workQueueTimers.NextDeadline(), d.lagSampler.nextDeadline(),
 		d.readerWakeups.NextDeadline(), d.creditReserveTimers.NextDeadline(), d.fetcher.NextDueAt(),
-		d.delayScheduler.nextDeadline(), d.fileIdleTimers.NextDeadline(),
+		d.delayScheduler.nextDeadline(), d.fileIdleTimers.NextDeadline(), d.ageFinder.nextDeadline(),
 	} {
 		at = container.EarlierDeadline(at, deadline)
 	}

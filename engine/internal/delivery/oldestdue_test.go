@@ -14,7 +14,7 @@ import (
 // wantOldestDue lets ten seconds pass, and then checks the oldest job. A seq of 0 stands for none.
 func (r *rig) wantOldestDue(seq uint64, age time.Duration, running bool) {
 	r.t.Helper()
-	r.passTime(2 * dueSampleInterval)
+	r.passTime(2 * lagSweepInterval)
 	var got stat.OldestDue
 	if job := r.queueStats().OldestDue; job != nil {
 		got = *job
@@ -28,15 +28,15 @@ func (r *rig) wantOldestDue(seq uint64, age time.Duration, running bool) {
 func TestOldestDue_NeedsNoWorkerAndSurvivesARestart(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true})
 	r.wantOldestDue(0, 0, false)
-	for range 2 * dueSearchStepsPerTurn {
+	for range pacedStepsPerSlice {
 		r.publishDelayed(0, "later", time.Hour)
 	}
 	r.publishDelayed(0, "soon", 15*time.Second)
 	r.wantOldestDue(0, 0, false)
-	r.wantOldestDue(2*dueSearchStepsPerTurn+1, 5*time.Second, false)
+	r.wantOldestDue(pacedStepsPerSlice+1, 5*time.Second, false)
 	r.publishN(0, 1, 1)
 	r.restart()
-	r.wantOldestDue(2*dueSearchStepsPerTurn+1, 15*time.Second, false)
+	r.wantOldestDue(pacedStepsPerSlice+1, 15*time.Second, false)
 }
 
 func TestOldestDue_FindsAHungJobAmongOthersAndLeavesOutDelaysAndBackoffs(t *testing.T) {

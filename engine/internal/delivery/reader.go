@@ -59,10 +59,10 @@ type groupReader struct {
 	// readFaultText is the error text for consumers if the last read failed, and otherwise empty.
 	readFaultText string
 
-	latencySample   latencySample
-	warnings        *readerWarnings  // nil until ensureWarnings
-	stallWatch      *stallWatch      // nil until observeProgress has seen a message
-	oldestDueSample *oldestDueSample // nil unless the group is a work queue
+	latencySample latencySample
+	warnings      *readerWarnings // nil until ensureWarnings
+	stallWatch    *stallWatch     // nil until observeProgress has seen a message
+	lagSample     *lagSample      // nil if the reader had caught up at the last sweep of the lagSampler
 	// lastSeqOfEarlierLeader is the partition's last sequence when this node became the leader or started. No later
 	// message can have been delivered before then.
 	lastSeqOfEarlierLeader ledger.Sequence

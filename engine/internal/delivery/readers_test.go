@@ -63,6 +63,7 @@ var tableReaders = []tableReader{
 	{name: "group", start: (*sourceRig).group, timers: true},
 	{name: "fetch", start: (*sourceRig).fetch},
 	{name: "search", start: (*sourceRig).search},
+	{name: "ages", start: (*sourceRig).ages},
 	{name: "scan", start: (*sourceRig).scan, timers: true, keeps: isEven},
 	{
 		name: "dead letters", start: (*sourceRig).deadLetters, timers: true,

@@ -248,6 +248,8 @@ func (s *Service) Close() {
 			d.saveCursorCheckpoint(d.ledger)
 		}
 		d.refuseReads()
+		d.lagSampler.records.close()
+		d.ageFinder.close()
 		d.compactor.Close()
 		d.tail.Close()
 	}

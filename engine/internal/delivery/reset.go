@@ -184,6 +184,7 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 		rd.releaseColdReads()
 		rd.forgetOversizeError()
 		rd.latencySample, rd.lastReportedNeededSeq = latencySample{}, 0
+		rd.loop.lagSampler.invalidate(rd)
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
 			rd.loop.delayScheduler.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan

@@ -32,6 +32,7 @@ func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 	if led.Acknowledged != 3 || led.Published != 10 || led.InFlight == 0 {
 		t.Fatalf("%+v", led)
 	}
+	led.LagMeasured = false // only the leader measures the lag in time
 	if !reflect.DeepEqual(led, stoodBy) {
 		t.Errorf("leading:     %+v\nstanding by: %+v", led, stoodBy)
 	}

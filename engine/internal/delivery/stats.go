@@ -24,12 +24,15 @@ type (
 		Members                                        []MemberStats
 		Parts                                          []GroupPartitionStats
 		Stall                                          stat.Stall
+		LagMs                                          int64
+		LagMeasured                                    bool
 		OldestDue                                      *stat.OldestDue
 		LimitedBy                                      string
 	}
 	MemberStats         struct{ ID, Lag, InFlight uint64 }
 	GroupPartitionStats struct {
 		AckFloor, LastSeq, Lag, InFlight uint64
+		LagMs                            int64
 		Unsettled                        []ledger.Range
 		Stall                            *stat.Stall
 	}
@@ -121,6 +124,7 @@ func (s *Service) FillGroupStats(g *GroupStats) {
 	if gd == nil {
 		return
 	}
+	g.LagMeasured = true
 	for n, set := range gd.readerSets {
 		lag := uint64(0)
 		for i, rd := range set.readers {
@@ -130,6 +134,9 @@ func (s *Service) FillGroupStats(g *GroupStats) {
 			rd.observeProgress(&cs, due)
 			lag = max(lag, cs.Depth)
 			g.addCursor(i, n == 0, &cs)
+			if due > 0 && !gd.tracksRedrive {
+				g.addLag(rd)
+			}
 			if gd.workQueue != nil {
 				g.addMemberLeases(rd.cur)
 			}

@@ -1,0 +1,33 @@
+package stat
+
+// MessageAge is the result of a search for the first visible message at or after a position. The zero value means that
+// the search has failed.
+type MessageAge struct {
+	// Sequence is the message if Found is set. Otherwise it is where a later search may continue.
+	Sequence uint64 `json:"sequence,omitempty"`
+	Found    bool   `json:"found,omitempty"`
+	// AgeMs is the time since the message was stored. It is negative if the clock was set back.
+	AgeMs int64 `json:"age_ms,omitempty"`
+	// AtEnd means that there is no such message yet.
+	AtEnd bool `json:"at_end,omitempty"`
+}
+
+// LongerLag returns the larger of two lags in milliseconds. If either is nil, which means unknown, so is the result.
+func LongerLag(a, b *int64) *int64 {
+	switch {
+	case a == nil || b == nil:
+		return nil
+	case *b > *a:
+		return b
+	}
+	return a
+}
+
+// LagMs returns the largest LagMs of the partitions, or nil if one is unknown.
+func (t *KafkaTopic) LagMs() *int64 {
+	longest := new(int64)
+	for i := range t.Partitions {
+		longest = LongerLag(longest, t.Partitions[i].LagMs)
+	}
+	return longest
+}
