@@ -102,6 +102,11 @@ func (p *Pool) Usage() (list []Usage) {
 	return list
 }
 
+// Contended reports whether a client waits for any budget. It costs as much as Usage.
+func (p *Pool) Contended() bool {
+	return slices.ContainsFunc(p.Usage(), func(u Usage) bool { return u.Waiting > 0 })
+}
+
 func (p *Pool) remove(s *Share) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

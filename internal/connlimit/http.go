@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -86,12 +87,27 @@ func (c *conn) SyscallConn() (syscall.RawConn, error) {
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
-		_ = c.SetWriteDeadline(time.Now().Add(c.listener.writeTimeout)) // a closed connection fails the write
 		var n int
-		n, err = c.Conn.Write(b[written:min(len(b), written+writePiece)])
+		n, err = c.writeWithTimeout(b[written:min(len(b), written+writePiece)])
 		written += n
 	}
 	return written, err
+}
+
+// pausable is a connection that can exempt its peer from the write timeout.
+type pausable interface{ MayPause(idle time.Duration) bool }
+
+func (c *conn) writeWithTimeout(b []byte) (int, error) {
+	written := 0
+	for idle := c.listener.writeTimeout; ; idle += c.listener.writeTimeout {
+		_ = c.SetWriteDeadline(time.Now().Add(c.listener.writeTimeout)) // a closed connection fails the write
+		n, err := c.Conn.Write(b[written:])
+		written += n
+		inner, ok := c.Conn.(pausable)
+		if !ok || !errors.Is(err, os.ErrDeadlineExceeded) || !inner.MayPause(idle) {
+			return written, err
+		}
+	}
 }
 
 // Close implements net.Conn.

@@ -6,6 +6,7 @@ type Memory struct {
 	Source            string   `json:"source" doc:"Where the limit comes from: memory_limit_bytes, cgroup or host"`
 	Warning           string   `json:"warning,omitempty" doc:"Why the settings do not fit the limit, and what to change"`
 	ResidentBytes     int64    `json:"resident_bytes" doc:"Memory that the process occupies"`
+	SocketBytes       int64    `json:"socket_bytes" doc:"Kernel memory of the clients' TCP sockets, which is not part of resident_bytes"`
 	ShardLimitBytes   int64    `json:"shard_limit_bytes" doc:"Off-heap memory that each shard may use"`
 	HeapLimitBytes    int64    `json:"heap_limit_bytes" doc:"The part of the limit that is left for the heap"`
 	HeapLiveBytes     int64    `json:"heap_live_bytes" doc:"Heap in use after the last garbage collection"`

@@ -34,6 +34,10 @@ type Options struct {
 	Addr string
 	// Connections bounds the open connections. At the limit a new one evicts another; see connlimit.Listener.
 	Connections int
+	// Sockets, if set, bounds the kernel's buffers of the connections.
+	Sockets interface {
+		WrapListener(inner net.Listener) net.Listener
+	}
 	// Source is the broker; required.
 	Source Source
 	// Metrics switches /metrics on.
@@ -87,7 +91,11 @@ func (s *Server) Start(ctx context.Context) error {
 		return fmt.Errorf("admin port: listening on %q: %w", s.opts.Addr, err)
 	}
 	s.listener = listener
-	listener = connlimit.NewListener(strayListener{listener}, cmp.Or(s.opts.Connections, MaxConnections))
+	listener = strayListener{listener}
+	if s.opts.Sockets != nil {
+		listener = s.opts.Sockets.WrapListener(listener)
+	}
+	listener = connlimit.NewListener(listener, cmp.Or(s.opts.Connections, MaxConnections))
 	if s.opts.TLS != nil {
 		listener = cmp.Or(s.opts.Handshakes, handshake.Shared).NewQueue().NewListener(listener, s.opts.TLS, readTimeout)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -36,11 +37,13 @@ type conn struct {
 	// wsSocket is the TCP socket of a WebSocket client; fd is then one end of the relay's socket pair. It is nil on
 	// other connections.
 	wsSocket *net.TCPConn
-	tls      *tlsRecordLayer // nil if fd carries plaintext
-	srv      *Server
-	loop     *loop
-	gnetConn gnet.Conn // nil once gnet has closed it
-	fd       int       // gnetConn's, or a duplicate (see adoptHalfClosed); changed with both mutexes held
+	// socketBuffers limits the kernel's buffers of fd, and wsBuffers those of wsSocket. Either may be nil.
+	socketBuffers, wsBuffers *sockmem.Socket
+	tls                      *tlsRecordLayer // nil if fd carries plaintext
+	srv                      *Server
+	loop                     *loop
+	gnetConn                 gnet.Conn // nil once gnet has closed it
+	fd                       int       // gnetConn's, or a duplicate (see adoptHalfClosed); changed with both mutexes held
 
 	credentials transportCredentials
 

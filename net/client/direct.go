@@ -69,6 +69,7 @@ func (c *conn) dequeueSentBytes(sent int, uncopied *atomic.Uint64, done []coord.
 	}
 	c.mu.Unlock()
 	c.bytesOut.Add(uint64(sent))
+	c.socketBuffers.CountWrite(sent)
 	c.srv.sentBytes.copied.Add(uint64(copied))
 	if sent > copied {
 		uncopied.Add(uint64(sent - copied))

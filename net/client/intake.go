@@ -38,6 +38,7 @@ func (c *conn) receive(b []byte) bool {
 func (c *conn) countReceivedBytes(n int) {
 	c.srv.bytesIn.Add(uint64(n))
 	c.bytesIn.Add(uint64(n))
+	c.socketBuffers.CountRead(n)
 }
 
 // parseFrames handles the complete frames of b in place. It copies a trailing incomplete frame, because the loop reuses

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -221,6 +222,7 @@ func (l *loop) addConn(c *conn) {
 	switch c.transport {
 	case transportTCP, transportTLS:
 		l.srv.connLimit.unauthenticatedConns.Add(c.evictionHandle(), c.addr)
+		c.socketBuffers = l.srv.opts.Sockets.Track(sockmem.Descriptor(c.fd))
 	case transportHTTP, transportRocketMQ, transportKafka:
 		l.srv.connLimit.localConns.Add(1)
 	}
@@ -304,6 +306,7 @@ func (l *loop) adoptHalfClosed(c *conn) bool {
 	}
 	l.now = l.srv.now()
 	l.srv.poller.forget(c)
+	c.socketBuffers.SetHandle(sockmem.Descriptor(fd))
 	c.writeMu.Lock()
 	c.mu.Lock()
 	c.fd, c.gnetConn, c.ownsDuplicateFD, c.inWritePoller, c.socketFull = fd, nil, true, false, false
@@ -339,6 +342,7 @@ func (l *loop) removeConn(c *conn) {
 	l.wheel.remove(c)
 	l.srv.poller.forget(c)
 	c.releaseResources()
+	c.socketBuffers.Release()
 	c.gnetConn, c.ownsDuplicateFD = nil, false
 	if c.knownToEngine {
 		l.srv.opts.Handler.ClientClosed(c)

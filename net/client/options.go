@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -118,6 +119,8 @@ type Options struct {
 	OwnedBytes int64
 	// Memory is the pool from which those three budgets borrow. If it is nil, each has its full size.
 	Memory *budget.Pool
+	// Sockets bounds the kernel's buffers of the connections. It may be nil.
+	Sockets *sockmem.Limiter
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
 	NoSendfile bool

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -102,11 +103,12 @@ func (c *conn) handleDeadlines() bool {
 	if c.socketFull && now >= c.nextBorrowedCopyAt {
 		c.copyBorrowedOutput()
 	}
-	if stuck && now-c.lastOutputProgressAt >= c.slowConsumerTimeout() {
+	idle := now - c.lastOutputProgressAt
+	if stuck && idle >= c.slowConsumerTimeout() && !cmp.Or(c.socketBuffers, c.wsBuffers).MayPause(idle) {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowConsumersClosed.Add(1)
 		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr),
-			slog.String("client", c.String()), slog.Duration("for", now-c.lastOutputProgressAt))
+			slog.String("client", c.String()), slog.Duration("for", idle))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.beginClosing(now + o.Linger)
 		return true

@@ -24,6 +24,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 )
 
 // A WebSocket carries the client protocol as a byte stream in binary messages, whose boundaries are ignored. An event
@@ -108,6 +109,7 @@ func (l wsListener) Accept() (net.Conn, error) {
 			_ = nc.Close()
 			continue
 		}
+		c.buffers = l.srv.opts.Sockets.TrackConn(c.TCPConn)
 		if !c.refusedOverLimit {
 			l.srv.connLimit.unauthenticatedConns.Add(c.TCPConn, nc.RemoteAddr().String())
 		}
@@ -121,6 +123,7 @@ func (l wsListener) Accept() (net.Conn, error) {
 
 type slotHoldingConn struct {
 	*net.TCPConn
+	buffers          *sockmem.Socket
 	srv              *Server
 	refusedOverLimit bool // over the limit: it holds a refusal slot, not a place among the connections
 	closeOnce        sync.Once
@@ -132,8 +135,15 @@ func (c *slotHoldingConn) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
 	if n > 0 {
 		c.receivedData.Store(true)
+		c.buffers.CountRead(n)
 	}
 	return n, err
+}
+
+// Write implements net.Conn.
+func (c *slotHoldingConn) Write(b []byte) (int, error) {
+	c.buffers.CountWrite(len(b))
+	return c.TCPConn.Write(b)
 }
 
 func (c *slotHoldingConn) setEvictable(waiting bool) {
@@ -143,6 +153,7 @@ func (c *slotHoldingConn) setEvictable(waiting bool) {
 // Close implements net.Conn.
 func (c *slotHoldingConn) Close() error {
 	c.closeOnce.Do(func() {
+		c.buffers.Release()
 		if c.refusedOverLimit {
 			c.srv.connLimit.endRefusal()
 		} else {
@@ -214,7 +225,7 @@ func (s *Server) upgradeToWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	defer s.offLoopConns.remove(v)
 	var err error
-	stream := &wsStream{transportConn: outer, nc: nc, lingerTimeout: s.opts.Linger}
+	stream := &wsStream{transportConn: outer, nc: nc, buffers: socket.buffers, lingerTimeout: s.opts.Linger}
 	stream.ws, err = websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols: []string{wsProtocol}, InsecureSkipVerify: true, // the origin was checked above
 		OnPingReceived: func(_ context.Context, text []byte) bool {
@@ -246,6 +257,7 @@ type wsStream struct {
 	currentMessage io.Reader // the message that is being read; nil between two
 	nc             net.Conn  // the socket
 	transportConn  net.Conn  // what the WebSocket writes to: the socket, or TLS on it
+	buffers        *sockmem.Socket
 	lingerTimeout  time.Duration
 
 	writeMu               sync.Mutex             // messages and pongs

@@ -19,6 +19,9 @@ import (
 const (
 	// relayBufferBytes is the buffer size for each direction: the payload of one TLS record.
 	relayBufferBytes = 16 << 10
+	// relaySocketBytes limits each direction of the socket pair, which counts toward a container's memory. The kernel
+	// doubles it.
+	relaySocketBytes = 32 << 10
 	// relayDescriptors is the number of descriptors of a relayed connection: its socket and the socket pair.
 	relayDescriptors = 3
 )
@@ -36,7 +39,10 @@ func (s *Server) serveRelayed(v *offLoopConn, outer *wsStream, transport string,
 		_, _, _ = ours.Close(), theirs.Close(), outer.Close()
 		return
 	}
-	s.enrollInLoop(theirs, &conn{addr: addr, transport: transport, wsSocket: v.nc, credentials: credentials})
+	_, _ = ours.SetWriteBuffer(relaySocketBytes), theirs.SetWriteBuffer(relaySocketBytes) // the default also works
+	s.enrollInLoop(theirs, &conn{
+		addr: addr, transport: transport, wsSocket: v.nc, wsBuffers: outer.buffers, credentials: credentials,
+	})
 	s.relay(outer, ours)
 }
 

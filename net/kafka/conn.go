@@ -79,6 +79,8 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 }
 
 func (c *conn) serve() {
+	c.socket.buffers = c.s.opts.Sockets.TrackConn(c.tcp)
+	defer c.socket.buffers.Release()
 	err := c.startTLS()
 	for err == nil && c.Context.Err() == nil {
 		err = c.serveNextRequest()
@@ -392,6 +394,7 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	c.transfer.begin(c, sending, c.accounts[forFetch])
 	defer c.transfer.end()
 	_ = c.netConn.SetWriteDeadline(time.Time{})
+	c.socket.buffers.CountWrite(len(*buf))
 	_, err := c.netConn.Write(*buf)
 	return err
 }
@@ -402,6 +405,7 @@ func (c *conn) write(frames []byte) error {
 		deadline = c.login.deadline
 	}
 	_ = c.netConn.SetWriteDeadline(deadline)
+	c.socket.buffers.CountWrite(len(frames))
 	_, err := c.netConn.Write(frames)
 	return err
 }

@@ -35,6 +35,14 @@ type fetchWriter struct {
 	fileVerifier *fileVerifier
 }
 
+func (w *fetchWriter) unsentBytes() int {
+	total := -w.fileBytesSent
+	for i := range w.unsentPieces {
+		total += w.unsentPieces[i].Len()
+	}
+	return total
+}
+
 // write sends the response. If the consumer is slow, it stops using files and the engine's memory, and sends the rest
 // from copies.
 func (w *fetchWriter) write() error {

@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
@@ -89,6 +90,8 @@ type Options struct {
 	Handshakes *handshake.Gate
 	// Memory is the pool from which the listener's budgets borrow. If it is nil, each has its full size.
 	Memory *budget.Pool
+	// Sockets bounds the kernel's buffers of the connections. It may be nil.
+	Sockets *sockmem.Limiter
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 

@@ -42,6 +42,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 		s: c.s, netConn: c.netConn, response: &current,
 		unsentPieces: encodeFetch(buf, h, resp, current.partitionFetches),
 	}
+	c.socket.buffers.CountWrite(out.unsentBytes())
 	if !c.s.opts.Sendfile {
 		out.fileVerifier = &c.fetcher.fileVerifier
 	}

@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 )
 
 // maxQueuedBytes bounds the batches that a connection queues before it hands them to the engine. It is large enough for
@@ -20,6 +22,8 @@ const maxQueuedBytes = 128 << 10
 type socketReader struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
+	// buffers limits the kernel's memory for both directions.
+	buffers *sockmem.Socket
 	// submitQueued hands the queued batches to the engine and resets queuedBytes.
 	submitQueued func()
 	queuedBytes  int
@@ -52,6 +56,7 @@ func (s *socketReader) Read(p []byte) (n int, err error) {
 		s.submitQueued()
 		n, err = s.tcp.Read(p)
 	}
+	s.buffers.CountRead(n)
 	s.lastReadWasShort = n < len(p)
 	return n, err
 }

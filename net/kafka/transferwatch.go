@@ -81,9 +81,13 @@ func (w *transferWatch) measure(c *conn) (idleChecks int, stalled bool) {
 	w.idleChecks++
 	if byteCount != w.byteCount {
 		w.byteCount, w.idleChecks = byteCount, 0
+	}
+	mayPause := w.direction == sending && c.socket.buffers.MayPause(time.Duration(w.idleChecks)*transferCheckInterval)
+	if w.idleChecks == 0 || mayPause {
 		c.s.watchdog.extendIfStarted(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
-	if w.idleChecks >= maxIdleChecks || (w.idleChecks >= maxContendedIdleChecks && w.account.Budget().Contended()) {
+	timedOut := w.idleChecks >= maxIdleChecks && !mayPause
+	if timedOut || (w.idleChecks >= maxContendedIdleChecks && w.account.Budget().Contended()) {
 		return w.idleChecks, true
 	}
 	w.timer.Reset(c.s.opts.transferCheckInterval)

@@ -21,6 +21,8 @@ const (
 	minClientDivisor = 4
 	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
 	headroomDivisor = 3
+	// Socket memory counts in steps of 1/socketStepDivisor of its allowance, because each new soft limit stops the world.
+	socketStepDivisor = 4
 
 	// A collection occupies every CPU for tens of milliseconds, and with Go's default a small heap needs one every few
 	// thousand requests. So the garbage may reach 1/garbageDivisor of the heap's limit, up to maxGarbageBytes.
@@ -43,11 +45,12 @@ type Governor struct {
 	setSoftLimit func(int64) int64 // nil if GOMEMLIMIT is set
 	setGCPercent func(int) int     // nil if GOGC is set
 
-	mu        sync.Mutex
-	plan      Plan
-	softLimit int64
-	gcPercent int
-	warned    bool
+	mu          sync.Mutex
+	plan        Plan
+	socketBytes int64
+	softLimit   int64
+	gcPercent   int
+	warned      bool
 }
 
 // Govern applies a plan until ctx ends. It does not override GOMEMLIMIT or GOGC.
@@ -82,6 +85,17 @@ func (g *Governor) ChangePlan(change func(Plan) Plan) Plan {
 	return g.plan
 }
 
+// SetSocketBytes takes what the clients' sockets hold from the heap, because a container counts both.
+func (g *Governor) SetSocketBytes(measured int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	step := g.plan.SocketAllowance() / socketStepDivisor
+	if rounded := measured / step * step; rounded != g.socketBytes {
+		g.socketBytes = rounded
+		g.adjust(LiveBytes())
+	}
+}
+
 // awaitCollection runs adjust after each collection. It uses no timer, so an idle broker is not woken.
 func (g *Governor) awaitCollection(ctx context.Context) {
 	runtime.AddCleanup(new(*byte), func(ctx context.Context) {
@@ -98,10 +112,11 @@ func (g *Governor) awaitCollection(ctx context.Context) {
 // adjust fits the budgets, the soft limit and the pace of collections to the live memory.
 func (g *Governor) adjust(live int64) {
 	p := &g.plan
+	heap := max(p.HeapBytes-g.socketBytes, p.HeapBytes/4)
 	state := max(live-g.Pool.Used(), 0)
-	g.Pool.Resize(max(min(p.ClientBytes, p.HeapBytes/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
+	g.Pool.Resize(max(min(p.ClientBytes, heap/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
 
-	wanted := max(p.HeapBytes, live+live/headroomDivisor)
+	wanted := max(heap, live+live/headroomDivisor)
 	if g.setSoftLimit != nil && wanted != g.softLimit {
 		g.softLimit = wanted
 		g.setSoftLimit(wanted)

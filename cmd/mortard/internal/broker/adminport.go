@@ -51,6 +51,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
+	o.Sockets = b.source.memory.sockets
 	if c.AdminAuth {
 		o.Authorizer = gate
 	}

@@ -33,6 +33,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 		Sendfile: c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
 		Queues:       sharequeue.New(b.dialForShareGroup, b.source.memory.gateways),
 		Memory:       b.source.memory.Pool,
+		Sockets:      b.source.memory.sockets,
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	o.DialMember = memberDialer{secure, b.homeTokens}.dial

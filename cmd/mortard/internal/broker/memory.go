@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
@@ -19,6 +20,7 @@ import (
 type memory struct {
 	*memlimit.Governor
 	gateways *gateway.Memory
+	sockets  *sockmem.Limiter
 	headroom *memlimit.HeadroomMeter
 	log      *slog.Logger
 }
@@ -33,7 +35,12 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 		sessions = budget.Priority
 	}
 	m.gateways = gateway.NewMemory(m.Pool, sessions)
-	go m.FollowCgroup(ctx, os.DirFS("/"), m.logPlan)
+	m.sockets = sockmem.NewLimiter(plan.SocketAllowance(),
+		sockmem.Options{OnMeasured: m.SetSocketBytes, Contended: m.Pool.Contended})
+	go m.FollowCgroup(ctx, os.DirFS("/"), func(p memlimit.Plan) {
+		m.sockets.SetAllowance(p.SocketAllowance())
+		m.logPlan(p)
+	})
 	return m
 }
 
@@ -72,7 +79,7 @@ func (m *memory) report() *admin.Memory {
 	r := &admin.Memory{
 		LimitBytes: p.Limit, Source: string(p.Source), ResidentBytes: memlimit.ResidentBytes(),
 		ShardLimitBytes: p.ShardBytes, HeapLimitBytes: p.HeapBytes, HeapLiveBytes: memlimit.LiveBytes(),
-		BudgetsLimitBytes: m.Pool.Size(), BudgetsUsedBytes: m.Pool.Used(),
+		BudgetsLimitBytes: m.Pool.Size(), BudgetsUsedBytes: m.Pool.Used(), SocketBytes: m.sockets.UsedBytes(),
 	}
 	if problem, remedy := p.Warning(); problem != "" {
 		r.Warning = problem + "; " + remedy

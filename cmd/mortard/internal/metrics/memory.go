@@ -8,6 +8,7 @@ func Memory(m *admin.Memory) []admin.Counter {
 		gauge("mortarmq_memory_limit_bytes", m.LimitBytes, "All memory that the process may use."),
 		gauge("mortarmq_memory_heap_limit_bytes", m.HeapLimitBytes, "The part of the memory limit for the heap."),
 		gauge("mortarmq_memory_heap_live_bytes", m.HeapLiveBytes, "Heap in use after the last garbage collection."),
+		gauge("mortarmq_memory_socket_bytes", m.SocketBytes, "Kernel memory of the clients' TCP sockets."),
 		gauge("mortarmq_memory_budgets_limit_bytes", m.BudgetsLimitBytes, "The part of the heap that all budgets share."),
 	}
 	for _, b := range m.Budgets {

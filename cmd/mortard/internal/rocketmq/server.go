@@ -30,6 +30,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 )
 
 const (
@@ -59,6 +60,8 @@ type Options struct {
 	Access *access.Controller
 	// Memory has the budgets of calls. nil gives the listener its own.
 	Memory *gateway.Memory
+	// Sockets bounds the kernel's buffers of the connections. It may be nil.
+	Sockets *sockmem.Limiter
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error
 	// Leaderless reports whether this node knows no leader. CutOff reports whether, in addition, Dial cannot reach one
@@ -100,7 +103,7 @@ func Listen(o Options) (*Server, error) {
 	stopping, stop := context.WithCancel(context.Background())
 	s := &Server{gateway: newGateway(o.Dial, o.Memory), stop: stop, served: make(chan struct{})}
 	log := &warnings{log: o.Logger}
-	s.listener = newListener(tcp, o.Memory, &s.counters, log)
+	s.listener = newListener(o.Sockets.WrapListener(tcp), o.Memory, &s.counters, log)
 	s.grpc = grpc.NewServer(
 		grpc.Creds(newHandshaker(&o, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
