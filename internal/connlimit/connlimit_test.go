@@ -101,6 +101,26 @@ func TestListener_AWriteFailsWhenThePeerStopsReading(t *testing.T) {
 	}
 }
 
+// exemptConn may pause until its limit.
+type exemptConn struct {
+	net.Conn
+	limit, longestPause time.Duration
+}
+
+func (c *exemptConn) MayPause(idle time.Duration) bool {
+	c.longestPause = idle
+	return idle < c.limit
+}
+
+func TestListener_AWriteOutlastsAnExemptPause(t *testing.T) {
+	end, _ := net.Pipe()
+	inner := &exemptConn{Conn: end, limit: 3 * time.Millisecond}
+	c := &conn{Conn: inner, listener: &Listener{writeTimeout: time.Millisecond}}
+	if _, err := c.Write([]byte{1}); !errors.Is(err, os.ErrDeadlineExceeded) || inner.longestPause != inner.limit {
+		t.Errorf("got %v after %v", err, inner.longestPause)
+	}
+}
+
 func TestShares_EachUserLeavesHalfToTheOthers(t *testing.T) {
 	var s Shares
 	fill := func(user string) int {

@@ -6,15 +6,17 @@ import (
 )
 
 // TrackConn is Track for a connection of package net.
-func (l *Limiter) TrackConn(c syscall.Conn) *Socket {
+func (l *Limiter) TrackConn(c syscall.Conn) *Socket { return l.trackConn(c, false) }
+
+func (l *Limiter) trackConn(c syscall.Conn, ofGateway bool) *Socket {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil
 	}
-	return l.Track(raw)
+	return l.track(raw, ofGateway)
 }
 
-// WrapListener returns a listener whose connections are limited until they are closed, and have Socket's MayPause.
+// WrapListener limits a gateway's connections until they are closed, and gives them Socket's MayPause.
 // Those of inner must implement syscall.Conn.
 func (l *Limiter) WrapListener(inner net.Listener) net.Listener { return listener{inner, l} }
 
@@ -30,7 +32,7 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	inner := accepted.(socketConn)
-	return &conn{inner, l.limiter.TrackConn(inner)}, nil
+	return &conn{inner, l.limiter.trackConn(inner, true)}, nil
 }
 
 type socketConn interface {

@@ -1,6 +1,7 @@
 package sockmem
 
 import (
+	"net/netip"
 	"time"
 	"unsafe"
 
@@ -59,6 +60,33 @@ func (fd Descriptor) roundTrip() time.Duration {
 		return 0
 	}
 	return time.Duration(min(info.Min_rtt, info.Rtt)) * time.Microsecond // Min_rtt is huge without a sample
+}
+
+func (fd Descriptor) lastSentAt() time.Time {
+	info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return time.Now()
+	}
+	return time.Now().Add(-time.Duration(info.Last_data_sent) * time.Millisecond)
+}
+
+func (fd Descriptor) remoteAddr() netip.AddrPort {
+	peer, _ := unix.Getpeername(int(fd))
+	switch a := peer.(type) {
+	case *unix.SockaddrInet4:
+		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
+	case *unix.SockaddrInet6:
+		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
+	default:
+		return netip.AddrPort{}
+	}
+}
+
+// disconnect resets the connection and frees its queues, but leaves the descriptor open; see AF_UNSPEC in connect(2).
+func (fd Descriptor) disconnect() bool {
+	nowhere := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&nowhere)), unsafe.Sizeof(nowhere))
+	return errno == 0
 }
 
 func (fd Descriptor) unsentBytes() int64 {

@@ -1,10 +1,13 @@
 package sockmem
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,15 +24,26 @@ var payload = make([]byte, 16*mib)
 
 type fixture struct {
 	*Limiter
-	t          *testing.T
-	listener   net.Listener
-	othersWait atomic.Bool
+	t             *testing.T
+	listener      net.Listener
+	othersWait    atomic.Bool
+	offered       atomic.Pointer[Allowances]
+	reportedBytes atomic.Int64
+}
+
+func (f *fixture) Contended() bool { return f.othersWait.Load() }
+
+func (f *fixture) FitSockets(totalBytes, _ int64) Allowances {
+	f.reportedBytes.Store(totalBytes)
+	return *f.offered.Load()
 }
 
 func newFixture(t *testing.T, allowanceBytes int64) *fixture {
 	t.Parallel()
 	f := &fixture{t: t}
-	f.Limiter = NewLimiter(allowanceBytes, Options{OnMeasured: func(int64) {}, Contended: f.othersWait.Load})
+	half := allowanceBytes / 2
+	f.offered.Store(&Allowances{Receive: allowanceBytes, Send: half, GatewaySend: half, MaxSend: half})
+	f.Limiter = NewLimiter(f, slog.New(slog.DiscardHandler))
 	f.sweepScheduled.Store(true) // the tests sweep
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -125,7 +139,7 @@ func TestLimiter_BoundsACrowdOfProducers(t *testing.T) {
 		f.read(c, mib)
 		_ = c.Close()
 	}
-	if lent := f.receive.lent.Load(); lent != 0 {
+	if lent := f.receiveLent.Load(); lent != 0 {
 		t.Errorf("closed sockets keep %d bytes", lent)
 	}
 }
@@ -139,7 +153,7 @@ func TestLimiter_BoundsACrowdOfPausedConsumers(t *testing.T) {
 	}
 	await.Until(t, "the exemption", func() error {
 		if !last.MayPause(time.Minute) {
-			return fmt.Errorf("%d bytes are lent", f.send.lent.Load())
+			return fmt.Errorf("%d bytes are lent", f.sendLent.Load())
 		}
 		return nil
 	})
@@ -152,9 +166,51 @@ func TestLimiter_BoundsACrowdOfPausedConsumers(t *testing.T) {
 		t.Error("the exemption has no end")
 	}
 	f.othersWait.Store(true)
-	f.sweep(time.Now())
+	f.sweep(time.Now().Add(time.Second))
 	if last.MayPause(time.Minute) {
 		t.Error("the consumer is exempt while others wait")
+	}
+}
+
+func TestLimiter_DisconnectsPausedConsumersOnlyForMemoryThatIsNeeded(t *testing.T) {
+	f := newFixture(t, 0)
+	f.offered.Store(&Allowances{GatewaySend: 64 * mib})
+	f.Refit()
+	consumers := []*conn{f.pausedConsumer(), f.pausedConsumer(), f.pausedConsumer()}
+	if n := f.reportedBytes.Load(); n < 11*mib {
+		t.Errorf("before any sweep, the host has heard of only %d bytes", n)
+	}
+	for _, step := range []struct {
+		maxSend    int64
+		othersWait bool
+		pause      time.Duration
+		open       int
+	}{{64 * mib, false, time.Hour, 3}, {0, true, -time.Hour, 3}, {8 * mib, false, time.Second, 2}, {64 * mib, true, time.Hour, 1}} {
+		f.offered.Store(&Allowances{Send: 4 * mib, MaxSend: step.maxSend})
+		f.othersWait.Store(step.othersWait)
+		f.sweep(time.Now().Add(step.pause))
+		open := 0
+		for _, c := range consumers {
+			c.control(func(fd Descriptor) {
+				if fd.remoteAddr().IsValid() && fd.unsentBytes() > 0 {
+					open++
+				}
+			})
+		}
+		if open != step.open {
+			t.Errorf("%+v: %d are open", step, open)
+		}
+	}
+}
+
+func TestSocket_AResetReachesBothEnds(t *testing.T) {
+	client, server := newFixture(t, 64*mib).connect()
+	server.CountWrite(mib)
+	go server.resetIfBorrowing()
+	for _, end := range []net.Conn{server, client} {
+		if _, err := end.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("got %v", err)
+		}
 	}
 }
 
@@ -167,7 +223,8 @@ func TestLimiter_ABusyBufferFollowsTheAllowance(t *testing.T) {
 		t.Fatalf("without an allowance the buffer has %d bytes", size)
 	}
 
-	f.SetAllowance(64 * mib)
+	f.offered.Store(&Allowances{Receive: 64 * mib})
+	f.Refit()
 	c.control(func(fd Descriptor) {
 		c.receive.finishRound(fd, time.Minute)
 		if size := fd.receiveSize(); size > minReceiveBytes {
@@ -198,11 +255,11 @@ func TestLimiter_IdleSocketsReturnTheirMemory(t *testing.T) {
 	c.CountWrite(mib)
 
 	f.sweep(c.receive.roundStartedAt)
-	if f.receive.lent.Load() == 0 || f.send.lent.Load() == 0 {
+	if f.receiveLent.Load() == 0 || f.sendLent.Load() == 0 {
 		t.Error("a socket in use has lost its memory")
 	}
 	f.sweep(time.Now().Add(receiveIdleTime))
-	if received, sent := f.receive.lent.Load(), f.send.lent.Load(); received+sent != 0 {
+	if received, sent := f.receiveLent.Load(), f.sendLent.Load(); received+sent != 0 {
 		t.Errorf("an idle socket keeps %d and %d bytes", received, sent)
 	}
 	go func() { _, _ = client.Write([]byte{1}) }()
@@ -210,13 +267,12 @@ func TestLimiter_IdleSocketsReturnTheirMemory(t *testing.T) {
 }
 
 func TestReceiveBuffer_NearClientsLeaveSpaceForADistantOne(t *testing.T) {
-	var shared allowance
-	shared.size.Store(32 * mib)
+	f := newFixture(t, 32*mib)
 	for range 1000 {
-		near := receiveBuffer{allowance: &shared, size: minReceiveBytes}
+		near := receiveBuffer{limiter: f.Limiter, size: minReceiveBytes}
 		near.recordSize(near.offer(100 * time.Microsecond))
 	}
-	distant := receiveBuffer{allowance: &shared, size: minReceiveBytes}
+	distant := receiveBuffer{limiter: f.Limiter, size: minReceiveBytes}
 	if offer := distant.offer(10 * time.Millisecond); offer < 4*mib {
 		t.Errorf("the distant client is offered %d bytes", offer)
 	}

@@ -24,7 +24,7 @@ const (
 // receiveBuffer is the size of a socket's receive buffer. The kernel tunes it until the allowance is scarce. From then
 // on it is managed here, because the kernel never regrows a buffer to a size that it has had.
 type receiveBuffer struct {
-	allowance *allowance
+	limiter *Limiter
 	// readBytes counts all reads. The next adjustment is due when it reaches nextCheck.
 	readBytes, nextCheck atomic.Int64
 	managed              atomic.Bool
@@ -39,14 +39,13 @@ type receiveBuffer struct {
 	shrinkTo int64
 }
 
-func (b *receiveBuffer) init(fd Descriptor, a *allowance) {
-	b.allowance, b.size = a, minReceiveBytes
-	b.adjust(fd, time.Now())
+func (b *receiveBuffer) isScarce() bool {
+	return b.limiter.receiveLent.Load() > b.limiter.allowances.Load().Receive/2
 }
 
 // count records a read, and reports whether adjust is due.
 func (b *receiveBuffer) count(n int64) bool {
-	return b.readBytes.Add(n) >= b.nextCheck.Load() || (!b.managed.Load() && b.allowance.isScarce())
+	return b.readBytes.Add(n) >= b.nextCheck.Load() || (!b.managed.Load() && b.isScarce())
 }
 
 func (b *receiveBuffer) adjust(fd Descriptor, now time.Time) {
@@ -68,7 +67,7 @@ func (b *receiveBuffer) adjust(fd Descriptor, now time.Time) {
 func (b *receiveBuffer) followKernel(fd Descriptor) {
 	previousSize := b.size
 	b.recordSize(fd.receiveSize())
-	if b.allowance.isScarce() {
+	if b.isScarce() {
 		// The latest growth can still be undone, because the window opens gradually.
 		b.resize(fd, min(b.size, max(previousSize, b.offer(fd.roundTrip()))))
 	}
@@ -94,8 +93,8 @@ func (b *receiveBuffer) finishRound(fd Descriptor, elapsed time.Duration) {
 // offer returns the largest size that the buffer should have. Anyone may use the first half of the allowance. Beyond
 // that, a distant client gets half of what the others leave. A near one gets a sixteenth, and none of the last quarter.
 func (b *receiveBuffer) offer(roundTrip time.Duration) int64 {
-	total := b.allowance.size.Load()
-	others := b.allowance.lent.Load() - (b.size - minReceiveBytes)
+	total := b.limiter.allowances.Load().Receive
+	others := b.limiter.receiveLent.Load() - (b.size - minReceiveBytes)
 	share := (total/4*3 - others) / 16
 	if roundTrip >= distantRoundTrip {
 		share = (total - others) / 2
@@ -105,7 +104,7 @@ func (b *receiveBuffer) offer(roundTrip time.Duration) int64 {
 
 // shrinkIfIdle gives up the memory of an empty buffer that is hardly used, if others may need it.
 func (b *receiveBuffer) shrinkIfIdle(fd Descriptor, now time.Time) {
-	if b.size > minReceiveBytes && now.Sub(b.roundStartedAt) >= receiveIdleTime && b.allowance.isScarce() {
+	if b.size > minReceiveBytes && now.Sub(b.roundStartedAt) >= receiveIdleTime && b.isScarce() {
 		b.resize(fd, minReceiveBytes)
 		b.nextCheck.Store(0)
 	}
@@ -121,7 +120,7 @@ func (b *receiveBuffer) resize(fd Descriptor, size int64) {
 func (b *receiveBuffer) recordSize(size int64) {
 	size = max(size, minReceiveBytes)
 	if size != b.size {
-		b.allowance.lent.Add(size - b.size)
+		b.limiter.receiveLent.Add(size - b.size)
 		b.size = size
 	}
 }

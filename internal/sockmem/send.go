@@ -9,6 +9,8 @@ const (
 	minUnsentBytes = 64 << 10
 	// maxUnsentBytes is Linux's default maximum for a whole send buffer.
 	maxUnsentBytes = 4 << 20
+	// maxSpareBytes bounds what a queue borrows for its next writes.
+	maxSpareBytes = 256 << 10
 	// minSendCheckBytes is the least that is written between two adjustments.
 	minSendCheckBytes = 16 << 10
 	sendIdleTime      = time.Second
@@ -17,44 +19,49 @@ const (
 // sendQueue limits the bytes that a socket has accepted and not yet sent. Bytes in flight are not limited, so a short
 // queue costs a distant client no throughput. It only wakes the writer more often.
 type sendQueue struct {
-	allowance *allowance
+	limiter   *Limiter
+	ofGateway bool
 	// bytesUntilCheck counts down to the next adjustment.
 	bytesUntilCheck atomic.Int64
 
 	// Socket.mu guards the rest.
 	limit      int64
 	adjustedAt time.Time
-}
-
-func (q *sendQueue) init(fd Descriptor, a *allowance) {
-	q.allowance, q.limit = a, minUnsentBytes
-	q.reset(fd)
+	// shortened is set if the last adjustment lacked memory.
+	shortened bool
 }
 
 // count records a write, and reports whether adjust is due.
 func (q *sendQueue) count(n int64) bool { return q.bytesUntilCheck.Add(-n) <= 0 }
 
-// adjust keeps the limit at twice what is needed, as far as half of the remaining allowance permits.
+// adjust keeps the limit above what is needed, as far as the allowance permits.
 func (q *sendQueue) adjust(fd Descriptor, writeBytes int64, now time.Time) {
-	unsent := fd.unsentBytes()
+	unsent, offer := fd.unsentBytes(), q.offer()
 	needed := unsent + writeBytes
-	others := q.allowance.lent.Load() - (q.limit - minUnsentBytes)
-	offer := min(minUnsentBytes+max(q.allowance.size.Load()-others, 0)/2, maxUnsentBytes)
-
-	// The check interval is part of the need, or a queue that the kernel limits could appear to be limited here.
-	wanted := min(2*(needed+minSendCheckBytes), offer)
-	if wanted > q.limit {
-		q.setLimit(fd, wanted)
+	wanted := min(needed+min(needed, maxSpareBytes), maxUnsentBytes)
+	if granted := min(wanted, offer); granted > q.limit {
+		q.setLimit(fd, granted)
 	} else if smallest := max(offer, unsent); smallest <= q.limit/2 {
 		q.setLimit(fd, smallest)
 	}
-	q.adjustedAt = now
-	q.bytesUntilCheck.Store(max(q.limit/2-needed, minSendCheckBytes))
+	q.adjustedAt, q.shortened = now, q.limit < wanted
+	q.bytesUntilCheck.Store(max((q.limit-needed)/2, minSendCheckBytes))
 }
 
-// blocksWrites reports whether a reduced limit keeps a writer waiting. The kernel wakes it at half of the limit.
+// offer returns the largest limit that the queue should have. It may borrow half of what the others leave.
+func (q *sendQueue) offer() int64 {
+	allowances := q.limiter.allowances.Load()
+	total := allowances.Send
+	if q.ofGateway {
+		total = allowances.GatewaySend
+	}
+	others := q.limiter.sendLent.Load() - (q.limit - minUnsentBytes)
+	return minUnsentBytes + max(total-others, 0)/2
+}
+
+// blocksWrites reports whether a shortened queue keeps its writer waiting. The kernel wakes that at half of the limit.
 func (q *sendQueue) blocksWrites(fd Descriptor) bool {
-	return q.limit < maxUnsentBytes && fd.unsentBytes() >= q.limit/2
+	return q.shortened && fd.unsentBytes() >= q.limit/2
 }
 
 // shrinkIfIdle gives up the memory of an empty queue that is hardly used.
@@ -75,6 +82,6 @@ func (q *sendQueue) setLimit(fd Descriptor, limit int64) {
 }
 
 func (q *sendQueue) recordLimit(limit int64) {
-	q.allowance.lent.Add(limit - q.limit)
+	q.limiter.sendLent.Add(limit - q.limit)
 	q.limit = limit
 }

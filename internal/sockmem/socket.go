@@ -45,6 +45,7 @@ func (s *Socket) CountWrite(n int) {
 
 func (s *Socket) adjustSendQueue(writeBytes int64) {
 	s.control(func(fd Descriptor) { s.send.adjust(fd, writeBytes, time.Now()) })
+	s.limiter.refitAfterGrowth()
 	s.limiter.scheduleSweep()
 }
 
@@ -79,6 +80,21 @@ func (s *Socket) Release() {
 	s.handle = nil
 	s.receive.recordSize(minReceiveBytes)
 	s.send.recordLimit(minUnsentBytes)
+}
+
+// resetIfBorrowing ends the connection if its send queue exceeds the minimum. The owner then sees a reset by the peer.
+func (s *Socket) resetIfBorrowing() (remote string, ok bool) {
+	s.control(func(fd Descriptor) {
+		if s.send.limit == minUnsentBytes {
+			return
+		}
+		remote = fd.remoteAddr().String()
+		ok = fd.disconnect()
+		if ok {
+			s.send.reset(fd)
+		}
+	})
+	return remote, ok
 }
 
 // control calls f under the lock, unless the socket is closed.

@@ -21,8 +21,6 @@ const (
 	minClientDivisor = 4
 	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
 	headroomDivisor = 3
-	// Socket memory counts in steps of 1/socketStepDivisor of its allowance, because each new soft limit stops the world.
-	socketStepDivisor = 4
 
 	// A collection occupies every CPU for tens of milliseconds, and with Go's default a small heap needs one every few
 	// thousand requests. So the garbage may reach 1/garbageDivisor of the heap's limit, up to maxGarbageBytes.
@@ -48,6 +46,7 @@ type Governor struct {
 	mu          sync.Mutex
 	plan        Plan
 	socketBytes int64
+	stateBytes  int64
 	softLimit   int64
 	gcPercent   int
 	warned      bool
@@ -85,17 +84,6 @@ func (g *Governor) ChangePlan(change func(Plan) Plan) Plan {
 	return g.plan
 }
 
-// SetSocketBytes takes what the clients' sockets hold from the heap, because a container counts both.
-func (g *Governor) SetSocketBytes(measured int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	step := g.plan.SocketAllowance() / socketStepDivisor
-	if rounded := measured / step * step; rounded != g.socketBytes {
-		g.socketBytes = rounded
-		g.adjust(LiveBytes())
-	}
-}
-
 // awaitCollection runs adjust after each collection. It uses no timer, so an idle broker is not woken.
 func (g *Governor) awaitCollection(ctx context.Context) {
 	runtime.AddCleanup(new(*byte), func(ctx context.Context) {
@@ -114,6 +102,7 @@ func (g *Governor) adjust(live int64) {
 	p := &g.plan
 	heap := max(p.HeapBytes-g.socketBytes, p.HeapBytes/4)
 	state := max(live-g.Pool.Used(), 0)
+	g.stateBytes = state
 	g.Pool.Resize(max(min(p.ClientBytes, heap/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
 
 	wanted := max(heap, live+live/headroomDivisor)

@@ -83,9 +83,6 @@ func New(h Host, s Settings, shards int) Plan {
 
 func margin(cgroupLimit int64) int64 { return max(cgroupLimit/marginDivisor, minMarginBytes) }
 
-// SocketAllowance is how far the clients' receive buffers may grow together.
-func (p Plan) SocketAllowance() int64 { return margin(p.Limit) }
-
 // WithShards returns the plan for another number of shards, each of which keeps its size.
 func (p Plan) WithShards(shards int) Plan {
 	p.Shards = shards

@@ -35,10 +35,9 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 		sessions = budget.Priority
 	}
 	m.gateways = gateway.NewMemory(m.Pool, sessions)
-	m.sockets = sockmem.NewLimiter(plan.SocketAllowance(),
-		sockmem.Options{OnMeasured: m.SetSocketBytes, Contended: m.Pool.Contended})
+	m.sockets = sockmem.NewLimiter(m.Governor, log)
 	go m.FollowCgroup(ctx, os.DirFS("/"), func(p memlimit.Plan) {
-		m.sockets.SetAllowance(p.SocketAllowance())
+		m.sockets.Refit()
 		m.logPlan(p)
 	})
 	return m

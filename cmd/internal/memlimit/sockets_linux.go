@@ -1,0 +1,37 @@
+package memlimit
+
+import "github.com/mortarmq/mortarmq/internal/sockmem"
+
+// Socket memory counts in steps of 1/socketStepDivisor of the margin, because each new soft limit stops the world.
+const socketStepDivisor = 4
+
+// FitSockets implements sockmem.Host. It takes what the sockets hold from the heap, because a container counts both.
+func (g *Governor) FitSockets(totalBytes, sendBytes int64) sockmem.Allowances {
+	occupied := ResidentBytes() + max(totalBytes-sendBytes, 0)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	step := margin(g.plan.Limit) / socketStepDivisor
+	if rounded := totalBytes / step * step; rounded != g.socketBytes {
+		g.socketBytes = rounded
+		g.adjust(LiveBytes())
+	}
+	return g.plan.socketAllowances(occupied, g.stateBytes)
+}
+
+// Contended implements sockmem.Host.
+func (g *Governor) Contended() bool { return g.Pool.Contended() }
+
+// socketAllowances lends the send queues what is free beside occupiedBytes. Except for gateways, they get only what the
+// heap can spare before the budgets shrink.
+func (p Plan) socketAllowances(occupiedBytes, stateBytes int64) sockmem.Allowances {
+	reserve := margin(p.Limit)
+	least := reserve / 2
+	free := p.Limit - occupiedBytes
+	spareHeap := p.HeapBytes - (p.ClientBytes+stateBytes)/maxLivePercent*100
+	return sockmem.Allowances{
+		Receive:     reserve,
+		Send:        max(min(free, spareHeap)-reserve, least),
+		GatewaySend: max(free-reserve, least),
+		MaxSend:     max(free, least),
+	}
+}

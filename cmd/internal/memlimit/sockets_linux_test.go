@@ -1,0 +1,34 @@
+package memlimit
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/budget"
+)
+
+func TestPlan_LendsSocketsWhatIsFree(t *testing.T) {
+	p := New(Host{Installed: 64 << 30, Cgroup: 512 * mib}, Settings{}, 1)
+	for _, c := range []struct{ occupied, state, send, gatewaySend, maxSend int64 }{
+		{100, 14, 90, 348, 380}, {400, 14, 48, 48, 80}, {300, 200, 16, 148, 180}, {500, 14, 16, 16, 16},
+	} {
+		a := p.socketAllowances(c.occupied*mib, c.state*mib)
+		if a.Receive != 32*mib || a.Send/mib != c.send || a.GatewaySend/mib != c.gatewaySend || a.MaxSend/mib != c.maxSend {
+			t.Errorf("%+v MiB: got %+v", c, a)
+		}
+	}
+}
+
+func TestGovernor_TakesSocketMemoryFromTheHeap(t *testing.T) {
+	g := &Governor{
+		Pool: budget.NewPool(0, nil), log: slog.New(slog.DiscardHandler), setSoftLimit: func(int64) int64 { return 0 },
+		plan: Plan{Limit: 8192 * mib, HeapBytes: 4096 * mib, ClientBytes: 1600 * mib},
+	}
+	for _, sockets := range []int64{2048 * mib, 0} {
+		g.FitSockets(sockets, sockets)
+		shrunk := g.Pool.Size() < g.plan.ClientBytes
+		if g.softLimit != g.plan.HeapBytes-sockets || shrunk != (sockets > 0) {
+			t.Errorf("beside %d bytes, the soft limit is %d and the budgets have %d", sockets, g.softLimit, g.Pool.Size())
+		}
+	}
+}
