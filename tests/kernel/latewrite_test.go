@@ -21,7 +21,10 @@ import (
 
 func prepare(t *testing.T, fileSystem string, nodes int) latewritetest.Run {
 	t.Parallel()
-	disk := sickdisk.NewThrottled(t, fileSystem)
+	return prepareOn(t, sickdisk.NewThrottled(t, fileSystem), nodes)
+}
+
+func prepareOn(t *testing.T, disk *sickdisk.Throttled, nodes int) latewritetest.Run {
 	brokers := site.Prepare(t, site.Options{Nodes: nodes, Config: site.Config{"shards": 1}})
 	// The log and the configuration, which lie beside the data directory, stay on a healthy disk.
 	data := filepath.Join(disk.Dir(), "data")
@@ -51,10 +54,14 @@ func TestLateWrite_ChangesNothingThatTheNextBrokerAcknowledges(t *testing.T) {
 
 // A restarted container gets a new overlay, whose leases know nothing of the files that were open in the old one.
 func TestLateWrite_IsAwaitedThroughANewOverlay(t *testing.T) {
-	r := prepare(t, "ext4", 1)
-	r.Brokers.Nodes[0].DataDir = filepath.Join(mounts.Overlay(t, r.Disk.Dir()), "data")
+	t.Parallel()
+	disk := sickdisk.NewThrottled(t, "ext4")
+	// Both are mounted first, so that they are unmounted after the broker has ended.
+	oldRoot, newRoot := mounts.Overlay(t, disk.Dir()), mounts.Overlay(t, disk.Dir())
+	r := prepareOn(t, disk, 1)
+	r.Brokers.Nodes[0].DataDir = filepath.Join(oldRoot, "data")
 	r.Kill()
-	r.Brokers.Nodes[0].DataDir = filepath.Join(mounts.Overlay(t, r.Disk.Dir()), "data")
+	r.Brokers.Nodes[0].DataDir = filepath.Join(newRoot, "data")
 	r.CheckSuccessor()
 }
 
