@@ -26,6 +26,7 @@ func TestCLI_BenchAtAFixedRate(t *testing.T) {
 		"bench --consume":                   "needs --rate",
 		"bench --rate 5 --consume --size 7": "at least 8",
 		"bench --rate 5 --report x":         "cannot be combined",
+		"bench --kafka-config a=b":          "needs --kafka",
 		"doctor --duration 2h":              "at most 1h",
 	} {
 		wantError(t, d, 2, about, strings.Fields(args)...)

@@ -49,7 +49,11 @@ func compareScenarios(t *testing.T, aborts int) {
 	for side, start := range map[string]func(*testing.T) string{"Kafka": startApacheKafka, "MortarMQ": startOneShard} {
 		sides.Go(func() {
 			t.Run(side, func(t *testing.T) {
-				runScenarios(t, scenario{addrs: start(t), apache: side == "Kafka", program: producer}, aborts)
+				addrs, apache := start(t), side == "Kafka"
+				runScenarios(t, scenario{addrs: addrs, apache: apache, program: producer}, aborts)
+				if apache { // this saves starting another Kafka
+					t.Run("bench", func(t *testing.T) { checkBench(t, addrs, "no, if this is Apache Kafka") })
+				}
 			})
 		})
 	}

@@ -20,8 +20,9 @@ import (
 
 const module = "github.com/mortarmq/mortarmq/"
 
-// importer is the only package of the product that is a Kafka client.
-const importer = "cmd/mortarmq/internal/kafkaimport"
+// kafkaClients are the only packages of the product that use a Kafka client.
+const kafkaClients = "cmd/mortarmq/internal/benchtarget cmd/mortarmq/internal/kafkaimport " +
+	"cmd/mortarmq/internal/kafkalogin"
 
 type pkg struct {
 	ImportPath string
@@ -214,8 +215,9 @@ func TestImports_PointDown(t *testing.T) {
 		}
 		for _, i := range p.Imports {
 			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
-			if kafkaClient && layer(name) != "bench" && !strings.HasPrefix(name, "tests/history") && name != importer {
-				t.Errorf("%s imports %s: only bench, the history test and the importer may use a Kafka client", name, i)
+			mayUse := layer(name) == "bench" || strings.HasPrefix(name, "tests/history") || among(kafkaClients, name)
+			if kafkaClient && !mayUse {
+				t.Errorf("%s imports %s: only bench, the history test and kafkaClients may use a Kafka client", name, i)
 			}
 			if dep, ours := strings.CutPrefix(i, module); ours && forbids(name, dep) != "" {
 				t.Errorf("%s imports %s, but %s", name, dep, forbids(name, dep))

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/kafkalogin"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
@@ -35,7 +36,7 @@ func Command(inv *invocation.Invocation) *cobra.Command {
 // moveFlags are the flags from which a move is made. Each command offers those that apply to it.
 type moveFlags struct {
 	// from is nil for a command that works without Kafka.
-	from              *sourceFlags
+	from              *kafkalogin.Flags
 	to                string
 	topics            selection
 	ignored           groupFilter
@@ -59,8 +60,7 @@ func withTarget(inv *invocation.Invocation, c *cobra.Command, action func(contex
 
 // withMove is withTarget for both sides.
 func withMove(inv *invocation.Invocation, c *cobra.Command, action func(context.Context, *move) error) *moveFlags {
-	from := new(sourceFlags)
-	from.add(c)
+	from := addSourceFlags(c)
 	flags := withTarget(inv, c, action)
 	flags.from = from
 	c.Flags().StringArrayVar(&flags.ignored.names, "exclude-group", nil,
@@ -74,20 +74,20 @@ func (f *moveFlags) run(ctx context.Context, inv *invocation.Invocation,
 	if err := f.topics.validate(); err != nil {
 		return err
 	}
-	target, err := targetLogin(inv, f.to)
+	target, err := kafkalogin.ForListener(inv, "--to", f.to, clientID)
 	if err != nil {
 		return err
 	}
 	m := &move{selection: f.topics, retry: newRetrier(inv), note: inv.Note, dryRun: f.dryRun, overwrite: f.overwrite}
 	if f.from != nil {
-		m.kafka, err = f.from.connect(ctx, inv)
+		m.kafka, err = connectSource(ctx, inv, f.from)
 		if err != nil {
 			return err
 		}
 		defer m.kafka.client.Close()
 		m.kafka.isSource, m.kafka.ignored = true, f.ignored
 	}
-	m.mortar, err = target.connect(ctx, inv.Timeout)
+	m.mortar, err = connect(ctx, target, inv.Timeout)
 	if err != nil {
 		return err
 	}
@@ -106,14 +106,6 @@ func (f *moveFlags) addDryRun(c *cobra.Command) {
 func (f *moveFlags) addOverwrite(c *cobra.Command) {
 	c.Flags().BoolVar(&f.overwrite, "overwrite-positions", false,
 		"also replace the positions that groups have committed on the destination")
-}
-
-func (s *sourceFlags) connect(ctx context.Context, inv *invocation.Invocation) (*cluster, error) {
-	l, err := s.login(inv.Logger())
-	if err != nil {
-		return nil, err
-	}
-	return l.connect(ctx, inv.Timeout)
 }
 
 func newRetrier(inv *invocation.Invocation) retrier {
@@ -351,16 +343,15 @@ narrower or wider. An ALLOW that overlaps a DENY or names a host is left out.`,
 		Example: "  mortarmq import kafka acls --from kafka:9092 > kafka-users.json",
 		Args:    cli.Names(0),
 	}
-	var from sourceFlags
-	from.add(c)
+	from := addSourceFlags(c)
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
-		return orInterrupted(ctx, printGrants(ctx, inv, &from))
+		return orInterrupted(ctx, printGrants(ctx, inv, from))
 	})
 	return c
 }
 
-func printGrants(ctx context.Context, inv *invocation.Invocation, from *sourceFlags) error {
-	kafka, err := from.connect(ctx, inv)
+func printGrants(ctx context.Context, inv *invocation.Invocation, from *kafkalogin.Flags) error {
+	kafka, err := connectSource(ctx, inv, from)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/kafkalogin"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
@@ -22,10 +23,7 @@ const (
 )
 
 // isPermanent reports whether repeating the request cannot help. Errors of this package say so with an exit code.
-func isPermanent(err error) bool {
-	refusal, fromBroker := errors.AsType[*kerr.Error](err)
-	return exit.HasCode(err) || (fromBroker && !refusal.Retriable)
-}
+func isPermanent(err error) bool { return exit.HasCode(err) || kafkalogin.IsRefusal(err) }
 
 // isRefusal is isPermanent, except for work that has given up on an outage.
 func isRefusal(err error) bool { return isPermanent(err) && exit.Code(err) != exit.Unreachable }

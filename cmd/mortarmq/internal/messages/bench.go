@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/benchtarget"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -55,11 +56,17 @@ deliver, whose latency ends when a consumer has the message.
 With --report, measure throughput, and then both latencies at rising rates until the broker is
 saturated. That slows down its other clients. The directory gets a web page with charts.
 
+With --kafka, use Kafka's protocol, against MortarMQ or any other broker. The producer is idempotent,
+has acks=all, and neither lingers nor compresses. Standard error and the report give the topic's
+settings, and say whether it flushes if the broker tells. The temporary group's name starts with the
+topic's. Only the --kafka flags apply to the connection. Repeat a run until a Java broker has warmed up.
+
 Columns: phase, messages, seconds, messages_per_s, mb_per_s. With --rate also: failed, p50_ms,
 p99_ms, p999_ms, max_ms.`,
 		Example: `  mortarmq bench --messages 100000 --size 1KiB
   mortarmq bench --rate 5000 --duration 30s --consume
-  mortarmq bench --size 1KiB --report results`,
+  mortarmq bench --size 1KiB --report results
+  mortarmq bench --kafka kafka:9092 --kafka-config flush.messages=1 --rate 1000 --consume`,
 		Args: cobra.NoArgs,
 	}
 	c.Flags().StringVarP(&o.topic, "topic", "t", "",
@@ -71,14 +78,21 @@ p99_ms, p999_ms, max_ms.`,
 	c.Flags().Var(cli.Duration{Value: &o.duration}, "duration", "length of a run at a fixed rate, up to 24h")
 	c.Flags().BoolVar(&o.consume, "consume", false, "with --rate, also measure the latency until delivery")
 	c.Flags().StringVar(&o.report, "report", "", "measure at rising rates, and write charts to this `directory`")
+	var target benchTargetFlags
+	target.add(c)
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
-		if err := o.check(c.Flags().Changed); err != nil {
+		if err := cmp.Or(o.check(c.Flags().Changed), target.check(c.Flags())); err != nil {
 			return err
 		}
 		if o.topic == "" {
 			o.topic = fmt.Sprintf("bench.%d", time.Now().UnixNano())
 		}
-		return bench(ctx, inv, &o)
+		t, err := target.dial(ctx, inv, &o)
+		if err != nil {
+			return err
+		}
+		defer t.Close()
+		return bench(ctx, inv, t, &o)
 	})
 	return c
 }
@@ -107,23 +121,18 @@ func (o *benchOptions) check(given func(flag string) bool) error {
 	return nil
 }
 
-func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) error {
-	c, err := inv.Dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func bench(ctx context.Context, inv *invocation.Invocation, t benchtarget.Target, o *benchOptions) error {
 	switch {
 	case o.report != "":
-		return benchReport(ctx, inv, c, o)
+		return benchReport(ctx, inv, t, o)
 	case o.rate > 0:
-		rows, err := onBenchTopic(ctx, inv, c, o, benchAtRate)
+		rows, err := onBenchTopic(ctx, inv, t, o, benchAtRate)
 		if rows == nil {
 			return err
 		}
 		return cmp.Or(err, invocation.PrintRows(inv, rows)) // the figures of a failed run matter most
 	default:
-		rows, err := onBenchTopic(ctx, inv, c, o, benchAtFullSpeed)
+		rows, err := onBenchTopic(ctx, inv, t, o, benchAtFullSpeed)
 		if err != nil {
 			return err
 		}
@@ -132,32 +141,48 @@ func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) err
 }
 
 // onBenchTopic creates the topic, runs a measurement, and deletes the topic.
-func onBenchTopic[Row any](ctx context.Context, inv *invocation.Invocation, c *client.Client, o *benchOptions,
-	measure func(context.Context, *client.Client, *benchOptions) ([]Row, error),
+func onBenchTopic[Row any](ctx context.Context, inv *invocation.Invocation, t benchtarget.Target, o *benchOptions,
+	measure func(context.Context, benchtarget.Target, *benchOptions) ([]Row, error),
 ) ([]Row, error) {
-	t, err := c.Declare(ctx, o.topic, client.DeclareOptions{})
-	if err != nil {
-		return nil, inv.BrokerError(err)
+	if err := createBenchTopic(ctx, t, o); err != nil {
+		return nil, t.Explain(err)
 	}
-	if !t.Created {
-		return nil, exit.Usagef(
-			"topic %q already exists: choose a new name, because bench deletes its topic afterwards", o.topic)
+	for _, line := range t.Conditions() {
+		inv.NoteOnce(line, "%s", line)
 	}
 	if o.rate > 0 {
 		inv.Hint("publishing %v messages per second for %v", decimal(o.rate, -1), o.duration)
 	}
-	rows, err := measure(ctx, c, o)
+	rows, err := measure(ctx, t, o)
 	deleting, cancel := inv.RequestContext(context.WithoutCancel(ctx))
 	defer cancel()
-	return rows, inv.BrokerError(cmp.Or(err, c.DeleteTopic(deleting, o.topic)))
+	deleteErr := t.DeleteTopic(deleting)
+	if deleteErr != nil {
+		inv.Note("topic %s could not be deleted; delete it yourself", o.topic)
+	}
+	return rows, t.Explain(cmp.Or(err, deleteErr))
 }
 
-func benchAtFullSpeed(ctx context.Context, c *client.Client, o *benchOptions) ([]benchRow, error) {
-	published, err := benchPublish(ctx, c, o)
+// createBenchTopic waits for the response for a while after an interrupt, since only a topic that is known to be new
+// may be deleted.
+func createBenchTopic(ctx context.Context, t benchtarget.Target, o *benchOptions) error {
+	creating, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(benchGrace, cancel) })()
+	created, err := t.CreateTopic(creating)
+	if err == nil && !created {
+		return exit.Usagef(
+			"topic %q already exists: choose a new name, because bench deletes its topic afterwards", o.topic)
+	}
+	return err
+}
+
+func benchAtFullSpeed(ctx context.Context, t benchtarget.Target, o *benchOptions) ([]benchRow, error) {
+	published, err := benchPublish(ctx, t, o)
 	if err != nil {
 		return nil, err
 	}
-	consumed, err := benchConsume(ctx, c, o)
+	consumed, err := benchConsume(ctx, t, o)
 	return []benchRow{published, consumed}, err
 }
 
@@ -167,18 +192,23 @@ func newBenchRow(phase string, messages uint64, size int, took time.Duration) be
 	return benchRow{phase, messages, decimal(s, 3), decimal(n/s, 0), decimal(n*float64(size)/s/1e6, 3)}
 }
 
-func benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
-	p, err := c.NewProducer(ctx, o.topic, client.ProducerOptions{BatchWindow: pubWindow})
+// cancelOnError returns a callback for SendFunc.
+func cancelOnError(cancel context.CancelCauseFunc) func(client.Result, error) {
+	return func(_ client.Result, err error) {
+		if err != nil {
+			cancel(err)
+		}
+	}
+}
+
+func benchPublish(ctx context.Context, t benchtarget.Target, o *benchOptions) (benchRow, error) {
+	p, err := t.NewProducer(ctx, 0)
 	if err != nil {
 		return benchRow{}, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	onResult := func(_ client.Result, err error) {
-		if err != nil {
-			cancel(err)
-		}
-	}
+	onResult := cancelOnError(cancel)
 	start := time.Now()
 	value := make([]byte, o.size)
 	for range o.messages {
@@ -199,30 +229,24 @@ func benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (bench
 	return newBenchRow("publish", uint64(o.messages), o.size, took), err
 }
 
-func benchConsume(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
-	start := time.Now()
-	k, err := c.NewConsumer(ctx, o.topic, "bench",
-		client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes})
-	if err != nil {
-		return benchRow{}, err
-	}
+// benchConsume does not time joining the group, which Kafka delays by seconds.
+func benchConsume(ctx context.Context, t benchtarget.Target, o *benchOptions) (benchRow, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var n atomic.Int64
-	err = k.Run(ctx, func(context.Context, *client.Message) error {
-		if n.Add(1) == int64(o.messages) {
-			cancel()
-		}
-		return nil
+	var start, end time.Time
+	var received atomic.Int64
+	err := t.Consume(ctx, benchtarget.Handler{
+		Backlog: true,
+		Joined:  func() { start = time.Now() },
+		Receive: func(int, []byte) {
+			if received.Add(1) == int64(o.messages) {
+				end = time.Now()
+				cancel()
+			}
+		},
 	})
-	took := time.Since(start)
-	bounded, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-	defer cancelClose()
-	if closeErr := k.Close(bounded); err == nil {
-		err = closeErr
-	}
-	if got := n.Load(); err == nil && got < int64(o.messages) {
+	if got := received.Load(); err == nil && got < int64(o.messages) {
 		err = fmt.Errorf("received %d of %d messages: %w", got, o.messages, context.Canceled)
 	}
-	return newBenchRow("consume", uint64(o.messages), o.size, took), err
+	return newBenchRow("consume", uint64(o.messages), o.size, max(end.Sub(start), 1)), err
 }

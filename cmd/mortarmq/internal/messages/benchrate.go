@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/benchtarget"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
@@ -68,8 +69,8 @@ func newRateRun(o *benchOptions, phase string) *rateRun {
 }
 
 // benchAtRate returns no row if the run could not start.
-func benchAtRate(ctx context.Context, c *client.Client, o *benchOptions) (rows []rateRow, err error) {
-	p, err := c.NewProducer(ctx, o.topic, client.ProducerOptions{BatchWindow: pubWindow, DeliveryTimeout: benchGrace})
+func benchAtRate(ctx context.Context, t benchtarget.Target, o *benchOptions) (rows []rateRow, err error) {
+	p, err := t.NewProducer(ctx, benchGrace)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +82,7 @@ func benchAtRate(ctx context.Context, c *client.Client, o *benchOptions) (rows [
 	published := newRateRun(o, "publish")
 	var receiver *benchReceiver
 	if o.consume {
-		if receiver, err = startBenchReceiver(ctx, c, p, o); err != nil {
+		if receiver, err = startBenchReceiver(ctx, t, p, o); err != nil {
 			return nil, err
 		}
 		defer receiver.stop()

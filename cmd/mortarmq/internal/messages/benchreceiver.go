@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/benchtarget"
 )
 
 // benchReceiver is the consumer of bench --consume.
 type benchReceiver struct {
 	run *rateRun
 	// next has, by partition, the lowest message number that is not a repeated delivery.
-	next map[uint16]uint64
+	next map[int]uint64
 	// ready signals the first message, which is empty. ended is closed when err is set.
 	ready, ended chan struct{}
 	err          error
@@ -22,27 +23,20 @@ type benchReceiver struct {
 }
 
 // startBenchReceiver returns once a first message has gone all the way, so that setting up is not timed.
-func startBenchReceiver(ctx context.Context, c *client.Client, p *client.Producer, o *benchOptions,
+func startBenchReceiver(ctx context.Context, t benchtarget.Target, p benchtarget.Producer, o *benchOptions,
 ) (*benchReceiver, error) {
-	k, err := c.NewConsumer(ctx, o.topic, "bench",
-		client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes})
-	if err != nil {
-		return nil, err
-	}
 	running, cancel := context.WithCancel(ctx)
-	b := &benchReceiver{run: newRateRun(o, "deliver"), next: map[uint16]uint64{}, ready: make(chan struct{}, 1),
+	b := &benchReceiver{run: newRateRun(o, "deliver"), next: map[int]uint64{}, ready: make(chan struct{}, 1),
 		ended: make(chan struct{}), cancel: cancel}
+	joined := make(chan struct{})
 	go func() {
 		defer close(b.ended)
-		b.err = cmp.Or(k.Run(running, b.receive), running.Err(), errors.New("the consumer ended"))
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-		defer cancel()
-		_ = k.Close(closing) // its topic is about to be deleted
+		err := t.Consume(running, benchtarget.Handler{Joined: func() { close(joined) }, Receive: b.receive})
+		b.err = cmp.Or(err, running.Err(), errors.New("the consumer ended"))
 	}()
-	starting, cancelStart := context.WithTimeout(ctx, benchGrace)
-	defer cancelStart()
-	if _, err = p.Send(starting, client.Record{}); err == nil {
-		err = b.await(starting, b.ready)
+	err := b.await(ctx, joined)
+	if err == nil {
+		err = b.passFirstMessage(ctx, p)
 	}
 	if err != nil {
 		b.stop()
@@ -51,23 +45,36 @@ func startBenchReceiver(ctx context.Context, c *client.Client, p *client.Produce
 	return b, nil
 }
 
+func (b *benchReceiver) passFirstMessage(ctx context.Context, p benchtarget.Producer) error {
+	ctx, cancel := context.WithTimeout(ctx, benchGrace)
+	defer cancel()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	if err := p.SendFunc(ctx, client.Record{}, cancelOnError(fail)); err != nil {
+		return err
+	}
+	if err := b.await(ctx, b.ready); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return p.Flush(ctx)
+}
+
 func (b *benchReceiver) begin(start time.Time) {
 	b.run.mu.Lock()
 	defer b.run.mu.Unlock()
 	b.run.start = start
 }
 
-func (b *benchReceiver) receive(_ context.Context, m *client.Message) error {
-	if len(m.Value) < benchNumberBytes {
+func (b *benchReceiver) receive(partition int, value []byte) {
+	if len(value) < benchNumberBytes {
 		select {
 		case b.ready <- struct{}{}:
 		default:
 		}
-	} else if n := binary.BigEndian.Uint64(m.Value); n >= b.next[m.Partition] {
-		b.next[m.Partition] = n + 1
+	} else if n := binary.BigEndian.Uint64(value); n >= b.next[partition] {
+		b.next[partition] = n + 1
 		b.run.record(client.Result{Tag: n}, nil)
 	}
-	return nil
 }
 
 // wait returns when every message has arrived.

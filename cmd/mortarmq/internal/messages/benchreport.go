@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/benchtarget"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
@@ -20,11 +20,11 @@ import (
 var reportRates = []float64{1000, 10_000, 50_000, 100_000, 200_000, 400_000, 800_000, 1_600_000}
 
 // benchReport measures throughput, and then latency at each rate that the broker can take.
-func benchReport(ctx context.Context, inv *invocation.Invocation, c *client.Client, o *benchOptions) error {
+func benchReport(ctx context.Context, inv *invocation.Invocation, t benchtarget.Target, o *benchOptions) error {
 	if err := os.MkdirAll(o.report, 0o755); err != nil {
 		return exit.Usagef("--report: %v", err)
 	}
-	fastest, err := onBenchTopic(ctx, inv, c, o, benchAtFullSpeed)
+	fastest, err := onBenchTopic(ctx, inv, t, o, benchAtFullSpeed)
 	if err != nil {
 		return err
 	}
@@ -33,10 +33,13 @@ func benchReport(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 		throughput.Rows = append(throughput.Rows,
 			[]string{row.Phase, benchreport.Number(toFloat(row.PerS)), benchreport.Number(toFloat(row.MBPerS))})
 	}
-	rows, points, err := benchRisingRates(ctx, inv, c, *o, toFloat(fastest[0].PerS))
+	rows, points, err := benchRisingRates(ctx, inv, t, *o, toFloat(fastest[0].PerS))
 	report := &benchreport.Report{
 		About:  fmt.Sprintf("mortarmq bench, messages of %d bytes, %s", o.size, time.Now().Format(time.RFC3339)),
 		Tables: []benchreport.Table{throughput, benchreport.LatencyTable(points)}, Charts: benchreport.Charts(points)}
+	for _, line := range t.Conditions() {
+		report.About += "\n" + line
+	}
 	incomplete := incompleteNote(err)
 	report.About = incomplete + report.About
 	if err := report.Save(o.report); err != nil {
@@ -61,17 +64,18 @@ func incompleteNote(err error) string {
 }
 
 // benchRisingRates ends at the first rate that overloads the broker, or that is above its rate at full speed.
-func benchRisingRates(ctx context.Context, inv *invocation.Invocation, c *client.Client, o benchOptions, top float64,
+func benchRisingRates(ctx context.Context, inv *invocation.Invocation, t benchtarget.Target, o benchOptions,
+	top float64,
 ) (all []rateRow, points []benchreport.Point, err error) {
 	const shortfall = 0.05 // of the rate, beyond which the broker is overloaded
 	overloaded := false
 	for i := 0; i < len(reportRates) && err == nil && !overloaded && (i == 0 || reportRates[i] <= top); i++ {
 		var rows []rateRow
 		o.rate, o.consume = reportRates[i], true
-		rows, err = onBenchTopic(ctx, inv, c, &o, benchAtRate)
+		rows, err = onBenchTopic(ctx, inv, t, &o, benchAtRate)
 		for j, row := range rows {
 			overloaded = overloaded || toFloat(row.PerS) < (1-shortfall)*o.rate
-			points = append(points, benchreport.Point{Load: benchreport.Count(o.rate) + "/s", System: "MortarMQ",
+			points = append(points, benchreport.Point{Load: benchreport.Count(o.rate) + "/s", System: t.Name(),
 				Until: []string{benchreport.Publish, benchreport.Delivery}[j], Rate: o.rate, Latency: row.Latency,
 				Overloaded: overloaded})
 		}

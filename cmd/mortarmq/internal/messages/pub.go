@@ -393,8 +393,14 @@ func (r *publishing) record(res client.Result, err error) {
 	r.bytes.Add(res.Tag)
 }
 
+// flushCloser is a producer of any protocol.
+type flushCloser interface {
+	Flush(context.Context) error
+	Close(context.Context) error
+}
+
 // flush waits for the messages in flight and closes p. After an interrupt it waits only briefly.
-func flush(ctx context.Context, p *client.Producer) error {
+func flush(ctx context.Context, p flushCloser) error {
 	err := p.Flush(ctx)
 	limit := closeTimeout
 	if ctx.Err() != nil {

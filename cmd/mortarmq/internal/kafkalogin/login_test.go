@@ -1,4 +1,4 @@
-package kafkaimport
+package kafkalogin
 
 import (
 	"errors"
@@ -30,15 +30,15 @@ func TestLogin_BothSidesFollowTheirFiles(t *testing.T) {
 	harness.Check(t, root.ParseFlags([]string{
 		"--tls-ca", old.File, "--tls-cert", cert, "--tls-key", key, "--token-file", secret,
 	}))
-	target, err := targetLogin(inv, "")
+	target, err := ForListener(inv, "--to", "", "u")
 	harness.Check(t, err)
-	from := sourceFlags{ca: old.File, cert: cert, key: key, mechanism: saslPlain, user: "u", passwordFile: secret}
-	source, err := from.login(nil)
+	from := Flags{ca: old.File, cert: cert, key: key, mechanism: saslPlain, user: "u", passwordFile: secret}
+	source, err := from.Login("Kafka", nil)
 	harness.Check(t, err)
 
 	// A Kafka client keeps its dialer and its mechanism for as long as it runs.
 	var checks []func(*testca.Authority, string) error
-	for _, l := range []login{source, target} {
+	for _, l := range []Login{source, target} {
 		dial, mechanism := l.dialer(await.Limit), l.sasl(asSaved)
 		checks = append(checks, func(ca *testca.Authority, password string) error {
 			if _, sent, err := mechanism.Authenticate(t.Context(), ""); !strings.HasSuffix(string(sent), password) {
