@@ -57,6 +57,9 @@ func RunEchoServer(kind string) error {
 	if kind == probeKind {
 		return runPauseProbe()
 	}
+	if path, ok := strings.CutPrefix(kind, writerKind); ok {
+		return runWriter(path)
+	}
 	if spec, ok := strings.CutPrefix(kind, bulkKind); ok {
 		return runBulkClient(spec)
 	}

@@ -28,6 +28,9 @@ type Environment struct {
 	Java       string   `json:",omitempty"`
 	// Skipped are the selected systems and rows that cannot run, as "name: reason".
 	Skipped []string `json:",omitempty"`
+
+	// repeated says that this is the less favorable of two runs.
+	repeated bool
 }
 
 // ReadEnvironment describes this machine, the working tree and the brokers. It downloads the selected Java brokers if

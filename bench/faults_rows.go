@@ -30,8 +30,8 @@ func faultRows() (rows []*row) {
 	add := func(name, title string, rate int, f fault) {
 		rows = append(rows, &row{name: "fault-" + name, title: title, fault: &f, trial: withAndWithoutFault,
 			job: load.Job{Kind: load.Deliver, Rate: float64(rate), Failover: true}, nodes: 3, partitions: 1,
-			systems:    []string{mortardName, franzSystem, kafkaFlushSystem, kafkaSystem},
-			turnLength: faultTurn(rate), extra: true})
+			systems:       []string{mortardName, franzSystem, kafkaFlushSystem, kafkaSystem},
+			defaultRounds: f.defaultRounds(), turnLength: faultTurn(rate), extra: true})
 	}
 	for _, rate := range []int{lowStallRate, highStallRate} {
 		for _, f := range []fault{
@@ -54,8 +54,10 @@ func faultRows() (rows []*row) {
 	return rows
 }
 
-// FaultRows returns those of VersusRows in which one of three nodes has a fault.
-func FaultRows() []string { return rowNames(func(r *row) bool { return r.fault != nil }) }
+// FaultRows returns those of VersusRows in which one of three nodes has a fault, except for HeadlineRows.
+func FaultRows() []string {
+	return rowNames(func(r *row) bool { return r.fault != nil && !r.headline })
+}
 
 // defaultRounds is 1 for a single fault, whose turns are long and whose result depends mostly on timeouts.
 func (f *fault) defaultRounds() int {

@@ -65,6 +65,7 @@ func linkRows() (rows []*row) {
 			r.systems = append(r.systems, releaseShardsPrefix+"4")
 		}
 		r.links, r.nodes, r.extra = kind, 3, true
+		r.defaultRounds = kind.defaultRounds()
 		rows = append(rows, &r)
 	}
 	fullSpeed := row{name: "rate", title: "1 KiB", job: load.Job{Kind: load.Publish}, partitions: linkShards,

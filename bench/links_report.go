@@ -3,7 +3,6 @@ package bench
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
@@ -16,22 +15,9 @@ var (
 		map[string]string{shardsPrefix + "1": releaseShardsPrefix + "1", shardsPrefix + "4": releaseShardsPrefix + "4"}}
 )
 
-// splitLinks divides results into those of LinkRows, and the others.
-func splitLinks(list []*group) (links, others []*group) {
-	names := LinkRows()
-	for _, g := range list {
-		if slices.Contains(names, g.variant) {
-			links = append(links, g)
-		} else {
-			others = append(others, g)
-		}
-	}
-	return links, others
-}
-
 // linkTables returns the comparisons of those results that belong to LinkRows.
 func linkTables(list []*group) []benchreport.Table {
-	links, _ := splitLinks(list)
+	links, _ := splitRows(list, LinkRows())
 	return []benchreport.Table{againstOneShard.table(links), shardsAgainstBase.table(links)}
 }
 

@@ -47,11 +47,12 @@ var counted = []struct{ name, metric string }{
 	{sendfileBytesName, `mortarmq_network_path_bytes_total{path="sendfile"}`},
 	{allocationsName, "go_memstats_mallocs_total"},
 	{"bytes allocated", "go_memstats_alloc_bytes_total"},
-	{"garbage collections", "go_gc_duration_seconds_count"},
+	{collectionsName, "go_gc_duration_seconds_count"},
 }
 
 const (
 	allocationsName   = "allocations"
+	collectionsName   = "garbage collections"
 	sendfileBytesName = "sendfile bytes"
 	journalBytesName  = "commit bytes written"
 	segmentBytesName  = "store bytes written"

@@ -25,6 +25,10 @@ type pageSection struct {
 // UpdatePage regenerates the marked sections of a Markdown page for which a run has results, and their charts. It
 // changes nothing if there are none.
 func UpdatePage(path string, env *Environment, samples []Sample) error {
+	return writeSections(path, pageSections(env, groups(samples)))
+}
+
+func writeSections(path string, sections []pageSection) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -34,7 +38,7 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		images = "../images"
 	}
 	page, files := string(data), map[string]string{}
-	for _, s := range pageSections(env, groups(samples)) {
+	for _, s := range sections {
 		begin, end := "<!-- begin "+s.name+" -->", "<!-- end "+s.name+" -->"
 		before, rest, found := strings.Cut(page, begin)
 		if !found {
@@ -66,14 +70,15 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 
 // pageSections returns the sections for which a run has results.
 func pageSections(env *Environment, list []*group) []pageSection {
+	headlines, list := splitRows(list, HeadlineRows())
 	faults, list := splitFaults(list)
-	links, list := splitLinks(list)
-	tail, others := splitTail(list)
+	links, list := splitRows(list, LinkRows())
+	tail, others := splitRows(list, TailRows())
 	return slices.Concat(tailSections(env, tail), faultSections(env, faults), linkSections(env, links),
-		shortRunSections(env, others))
+		headlineSections(env, headlines), shortRunSections(env, others))
 }
 
-// shortRunSections returns the sections that do not come from the long run, FaultRows or LinkRows.
+// shortRunSections returns the sections that do not come from the long run, FaultRows, LinkRows or HeadlineRows.
 func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
 	add := func(name, text string) {
 		sections = append(sections, pageSection{name: name, text: text})
@@ -93,7 +98,7 @@ func shortRunSections(env *Environment, list []*group) (sections []pageSection) 
 	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
 		add("throughput", throughputTable(list).Markdown())
 		add("floor", ratiosOnly(floor).Markdown())
-		sections = append(sections, latencySection(latencyLines(list)))
+		sections = append(sections, latencySections(latencyLines(list))...)
 		if other := otherTable(list); len(other.Rows) > 0 {
 			add("neighbors", other.Markdown())
 		}
@@ -106,13 +111,34 @@ func shortRunSections(env *Environment, list []*group) (sections []pageSection) 
 	return sections
 }
 
-func latencySection(lines []latencyLine) pageSection {
-	text := latencyTable(lines).Markdown()
-	if notes := remarkNotes(lines); notes != "" {
-		text += "\n" + notes
+// latencySections returns the latency until delivery, and that until the response with the charts of both.
+func latencySections(lines []latencyLine) []pageSection {
+	until := func(event string, dropped ...string) string {
+		selected := slices.DeleteFunc(slices.Clone(lines), func(l latencyLine) bool { return l.Until != event })
+		text := withoutColumns(latencyTable(selected), dropped...).Markdown()
+		if notes := remarkNotes(selected); notes != "" {
+			text += "\n" + notes
+		}
+		return text
 	}
-	return pageSection{name: "latency", text: text, charts: benchreport.Charts(pointsOf(lines)),
-		refusal: requireExtent(lines, leastPairs, 0)}
+	short := requireExtent(lines, leastPairs, 0)
+	return []pageSection{
+		{name: "delivery", text: until(benchreport.Delivery, "Until", "System"), refusal: short},
+		{name: "latency", text: until(benchreport.Publish, "Until"), charts: benchreport.Charts(pointsOf(lines)),
+			refusal: short},
+	}
+}
+
+// withoutColumns drops columns, for a page whose text says what they would.
+func withoutColumns(t benchreport.Table, names ...string) benchreport.Table {
+	for _, name := range names {
+		column := slices.Index(t.Columns, name)
+		t.Columns = slices.Delete(t.Columns, column, column+1)
+		for i, cells := range t.Rows {
+			t.Rows[i] = slices.Delete(cells, column, column+1)
+		}
+	}
+	return t
 }
 
 // ratiosOnly drops the two systems' own figures from a comparison. A page has those once, from the default run. Another
@@ -151,7 +177,7 @@ func rateChartSection(list []*group) []pageSection {
 	rate := figure{value: msgsPerSec, good: higher}
 	same, hasSame := rate.compare(ours, flushing)
 	other, hasOther := rate.compare(ours, unflushed)
-	verdict := qualify(same.verdict(higher), ours, flushing)
+	verdict := rate.verdict(same, ours, flushing)
 	if !hasSame || !hasOther || (verdict != better && verdict != worse) {
 		return nil
 	}
@@ -192,6 +218,9 @@ func machineSection(env *Environment) string {
 	}
 	if len(peers) > 0 {
 		fmt.Fprintf(&b, "Other software: %s.\n", strings.Join(peers, ", "))
+	}
+	if env.repeated {
+		b.WriteString("This is the less favorable of two runs.\n")
 	}
 	command := "make bench"
 	if args := strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")); args != "" {

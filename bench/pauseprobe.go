@@ -1,16 +1,12 @@
 package bench
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"runtime"
-	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -88,7 +84,7 @@ func (c threadClock) queued() (time.Duration, error) {
 	return time.Duration(queued), nil
 }
 
-// runPauseProbe is the probe's process. It prints an empty line when it begins, and its Pauses when its input ends.
+// runPauseProbe is the probe whose result is Pauses. It does no I/O, so a slow disk does not delay it.
 func runPauseProbe() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -97,55 +93,13 @@ func runPauseProbe() error {
 		return err
 	}
 	defer schedstat.Close()
-	var ended atomic.Bool
-	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // an error also means that the parent is done
-		ended.Store(true)
-	}()
+	ended := watchInput()
 	fmt.Println()
-	p, err := recordPauses(threadClock{schedstat}, ended.Load)
+	p, err := recordPauses(threadClock{schedstat}, ended)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(p)
-}
-
-// pauseProbe is a running probe. It is a process of its own and does no I/O, so neither the load generator's garbage
-// collector nor a slow disk delays it.
-type pauseProbe struct {
-	cmd *exec.Cmd
-	in  io.Closer
-	out *bufio.Reader
-}
-
-// startPauseProbe returns when the probe has begun. The caller must stop it.
-func startPauseProbe(ctx context.Context) (*pauseProbe, error) {
-	cmd, err := selfCommand(ctx, probeKind)
-	if err != nil {
-		return nil, err
-	}
-	in, inErr := cmd.StdinPipe()
-	out, outErr := cmd.StdoutPipe()
-	if err := errors.Join(inErr, outErr); err != nil {
-		return nil, err
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start the pause probe: %w", err)
-	}
-	p := &pauseProbe{cmd: cmd, in: in, out: bufio.NewReader(out)}
-	if _, err := p.out.ReadString('\n'); err != nil {
-		return nil, fmt.Errorf("start the pause probe: %w", errors.Join(err, in.Close(), cmd.Wait()))
-	}
-	return p, nil
-}
-
-// stop ends the probe and returns what it recorded.
-func (p *pauseProbe) stop() (*Pauses, error) {
-	var recorded Pauses
-	if err := errors.Join(p.in.Close(), json.NewDecoder(p.out).Decode(&recorded), p.cmd.Wait()); err != nil {
-		return nil, fmt.Errorf("stop the pause probe: %w", err)
-	}
-	return &recorded, nil
 }
 
 // withPauseProbe runs fn and, in a turn at a fixed rate, records the machine's pauses meanwhile. Without the kernel's
@@ -154,11 +108,9 @@ func withPauseProbe(ctx context.Context, s *Sample, fn func() error) error {
 	if _, err := os.Stat(schedstatPath); err != nil || s.Rate == 0 {
 		return fn()
 	}
-	probe, err := startPauseProbe(ctx)
+	probe, err := startProbe(ctx, probeKind)
 	if err != nil {
 		return err
 	}
-	runErr := fn()
-	s.Pauses, err = probe.stop()
-	return errors.Join(runErr, err)
+	return errors.Join(fn(), probe.stop(&s.Pauses))
 }

@@ -145,12 +145,13 @@ func TestPauseProbe_RecordsAStopOfItsProcess(t *testing.T) {
 	const length = 200 * time.Millisecond
 	// The probe misses a stop that falls between two sleeps.
 	for range 20 {
-		probe, err := startPauseProbe(t.Context())
+		probe, err := startProbe(t.Context(), probeKind)
 		if err != nil {
 			t.Fatal(err)
 		}
 		stall(probe.cmd.Process.Pid, 25*probeSleep, length)()
-		p, err := probe.stop()
+		var p Pauses
+		err = probe.stop(&p)
 		if err != nil {
 			t.Fatal(err)
 		}

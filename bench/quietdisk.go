@@ -96,16 +96,9 @@ func (g *diskGate) observe() (quiet bool, err error) {
 
 // readDiskState leaves the counters at 0 if dir is not on one block device, as on tmpfs or an overlay.
 func readDiskState(dir string) (s diskState, err error) {
-	if device := blockDevice(dir); device != "" {
-		path := filepath.Join("/sys/class/block", device, "stat")
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return s, err
-		}
-		s, err = parseDiskStat(string(text))
-		if err != nil {
-			return s, fmt.Errorf("parse %s: %w", path, err)
-		}
+	s, err = readDeviceState(blockDevice(dir))
+	if err != nil {
+		return s, err
 	}
 	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.IsDir() && isRemovalDir(entry.Name()) { // a file may vanish meanwhile
@@ -115,6 +108,23 @@ func readDiskState(dir string) (s diskState, err error) {
 		return nil
 	})
 	return s, err
+}
+
+// readDeviceState returns the counters of a block device, which are 0 if it has no name.
+func readDeviceState(device string) (s diskState, err error) {
+	if device == "" {
+		return s, nil
+	}
+	path := filepath.Join("/sys/class/block", device, "stat")
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return s, err
+	}
+	s, err = parseDiskStat(string(text))
+	if err != nil {
+		return s, fmt.Errorf("parse %s: %w", path, err)
+	}
+	return s, nil
 }
 
 // parseDiskStat reads the statistics of a block device (the kernel's Documentation/block/stat.rst).

@@ -122,6 +122,8 @@ type group struct {
 	workload, variant, system string
 	size                      int
 	samples                   []*Sample
+	// repeat is the same case in a second run, if a page is written from two.
+	repeat *group
 }
 
 // name is the case without the system.

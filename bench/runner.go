@@ -47,6 +47,8 @@ type Sample struct {
 	BusyDisk bool `json:",omitempty"`
 	// Pauses are those of the machine during a turn of the Versus workload at a fixed rate.
 	Pauses *Pauses `json:",omitempty"`
+	// Trace is set in the turns of the traced row.
+	Trace *Trace `json:",omitempty"`
 	// Fault is set in the turns of FaultRows.
 	Fault *FaultOutcome `json:",omitempty"`
 

@@ -110,8 +110,21 @@ func (c *comparison) table(list []*group) benchreport.Table {
 	return t
 }
 
-// verdict also withholds a lead in the tail if the machine may have raised the other system's p99.
+// verdict withholds a lead that the repeated run, if there is one, does not show.
 func (f *figure) verdict(ratio pairedRatio, ours, theirs *group) string {
+	verdict := f.verdictOfRun(ratio, ours, theirs)
+	if verdict != better || ours.repeat == nil || theirs.repeat == nil {
+		return verdict
+	}
+	repeated, ok := f.compare(ours.repeat, theirs.repeat)
+	if !ok || f.verdictOfRun(repeated, ours.repeat, theirs.repeat) != better {
+		return unrepeatedText
+	}
+	return better
+}
+
+// verdictOfRun withholds a lead in the tail if the machine may have raised the other system's p99.
+func (f *figure) verdictOfRun(ratio pairedRatio, ours, theirs *group) string {
 	verdict := qualify(ratio.verdict(f.good), ours, theirs)
 	if verdict != better || (f.name != p99Figure && f.name != p999Figure) {
 		return verdict

@@ -89,7 +89,7 @@ type host struct {
 	restarted bool
 }
 
-// startHost starts a broker with its default settings and its data in dir.
+// startHost starts a broker with its default settings and its data in dir, or that of tmpfsSystem in memory.
 func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host, error) {
 	log, err := filepath.Abs(filepath.Join(cfg.Out, key.String()+".log"))
 	if err != nil {
@@ -97,6 +97,12 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	}
 	h := &host{warm: map[string]warmup{}, backlogs: map[string]*load.Job{},
 		model: strings.HasPrefix(key.broker, modelName)}
+	if key.broker == tmpfsSystem {
+		dir, err = os.MkdirTemp(tmpfsDir, "mortarmq-bench-")
+		if err != nil {
+			return nil, err
+		}
+	}
 	h.dir, err = filepath.Abs(dir)
 	if err != nil {
 		return nil, err

@@ -128,6 +128,9 @@ func latencyTable(lines []latencyLine) benchreport.Table {
 
 // remarkNotes explains the remarks that the lines have, in whole lines of text.
 func remarkNotes(lines []latencyLine) (notes string) {
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == tmpfsSystem }) {
+		notes += tmpfsNote + "\n"
+	}
 	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.paused() }) {
 		notes += pausesNote + "\n" + rawNote + "\n"
 	}

@@ -32,12 +32,14 @@ func overviewPlan(cpus int) plan {
 	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
 	p := plan{
 		largeRow:           {6, time.Second, stream},
-		smallRow:           {6, time.Second, stream},
-		keyedLargeRow:      {6, time.Second, stream},
+		smallRow:           {4, time.Second, stream},
+		keyedLargeRow:      {4, time.Second, stream},
 		clusterRow:         {4, time.Second, []string{batchSystem}},
 		smallClusterRow:    {4, time.Second, []string{batchSystem}},
 		singleRow:          {3, 3 * time.Second / 2, single},
 		deliveryRow(1000):  {3, pooledTurn, single},
+		tmpfsRow:           {3, variantTurn, []string{tmpfsSystem}},
+		preadRow:           {3, variantTurn, []string{preadSystem}},
 		neighborsRow:       {3, neighborTurn, []string{mortardName}},
 		clusterDeliveryRow: {3, pooledTurn, []string{mortardName}},
 	}
@@ -125,15 +127,7 @@ func (c *Config) steps() (steps []step) {
 				t.length = latencyTurn
 			}
 			t.length = cmp.Or(r.turnLength, t.length)
-			if r.tail {
-				t.rounds = tailTurns
-			}
-			if r.links != "" {
-				t.rounds = r.links.defaultRounds()
-			}
-			if r.fault != nil {
-				t.rounds = r.fault.defaultRounds()
-			}
+			t.rounds = cmp.Or(r.defaultRounds, t.rounds)
 		}
 		if v.shortened {
 			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5

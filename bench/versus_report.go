@@ -20,14 +20,26 @@ func eachResult(list []*group, fn func(*row, *group)) {
 	}
 }
 
+// splitRows divides results into those of some rows, and the others.
+func splitRows(list []*group, names []string) (selected, others []*group) {
+	for _, g := range list {
+		if isVersus(g) && slices.Contains(names, g.variant) {
+			selected = append(selected, g)
+		} else {
+			others = append(others, g)
+		}
+	}
+	return selected, others
+}
+
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
 	faults, list := splitFaults(list)
-	tail, others := splitTail(list)
+	tail, others := splitRows(list, TailRows())
 	lines := latencyLines(others)
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
-		otherTable(list), faultTable(faultLines(faults)),
+		otherTable(list), faultTable(faultLines(faults)), traceTable(list),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))

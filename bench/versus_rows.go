@@ -27,15 +27,18 @@ type row struct {
 	roundTrip, peerRoundTrip time.Duration
 	// remote puts a delay line between the clients and the broker.
 	remote bool
-	// turnLength, if set, is the default where no plan has the row.
-	turnLength time.Duration
+	// defaultRounds and turnLength, if set, apply where no plan has the row.
+	defaultRounds int
+	turnLength    time.Duration
 	// extra rows run only by name or by plan.
 	extra bool
 	// deployed marks the rows of DeployedRows.
 	deployed bool
 	// tail marks the rows of TailRows.
 	tail bool
-	// fault is set in the rows of FaultRows.
+	// headline marks the rows of HeadlineRows.
+	headline bool
+	// fault is set in the rows of FaultRows, and in one of HeadlineRows.
 	fault *fault
 	// links is set in the rows of LinkRows.
 	links linkKind
@@ -99,7 +102,10 @@ func versusRows() []*row {
 		rows = append(rows, &row{name: deliveryRow(rate), title: benchreport.Count(float64(rate)) + "/s",
 			job: load.Job{Kind: load.Deliver, Rate: float64(rate)}, systems: waiters, extra: rate != 2000})
 	}
+	rows = append(rows, variantRows()...)
 	rows = append(rows, []*row{
+		traceRow(),
+		headlineSteadyRow(),
 		{name: "backlog-100b", title: "Backlog, 100 B", job: load.Job{Kind: load.Drain, Size: 100},
 			trial: cachedBacklog, systems: readers},
 		{name: largeBacklogRow, title: "Backlog, 1 KiB", job: stored, trial: cachedBacklog, systems: readers},
@@ -143,7 +149,7 @@ func versusRows() []*row {
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
-	}, linkRows(), faultRows())
+	}, linkRows(), []*row{headlineStallRow()}, faultRows())
 	for _, r := range rows {
 		if r.job.Size == 0 {
 			r.job.Size = kib
@@ -159,6 +165,8 @@ func versusRows() []*row {
 // checkSupported returns an error that says why this machine cannot run the row.
 func (r *row) checkSupported() error {
 	switch {
+	case r.name == tmpfsRow:
+		return checkTmpfs()
 	case r.remote:
 		return checkDelayLines()
 	case r.fault != nil && r.fault.kind == diskStall:

@@ -66,6 +66,8 @@ var systems = []*system{
 	{franzSystem, mortardName, product + ", franz-go", true, franzClient(nil)},
 	{javaSystem, mortardName, product, true, franzClient(nil)},
 	{sendfileSystem, sendfileSystem, product + ", sendfile", true, franzClient(nil)},
+	{tmpfsSystem, tmpfsSystem, product, false, goClient(false)},
+	{preadSystem, preadSystem, product, true, goClient(false)},
 	{tlsSystem, tlsSystem, product + ", TLS", true, goClient(false)},
 	{peerTLSSystem, peerTLSSystem, product + ", peer TLS", true, goClient(false)},
 	{leaderBatchSystem, leaderSystem, "Leader only", true, goClient(true)},
@@ -133,6 +135,7 @@ func isJavaBroker(system string) bool { return isPeer(system) && system != floor
 // the page cache holds 24 of them.
 var brokerSettings = map[string]map[string]any{
 	sendfileSystem:     {"kafka_sendfile": true},
+	preadSystem:        {"io_backend": "pread"},
 	peerTLSSystem:      {"peer_tls": true},
 	leaderSystem:       {"follower_offload_bytes": 0},
 	oneShardSystem:     {"shards": 1, "journal_file_bytes": 8 << 20},

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
@@ -31,26 +30,13 @@ func tailRows(nodes int) (rows []*row) {
 		length := max(shortestTailTurn, tailSamples/tailTurns*time.Second/time.Duration(rate))
 		rows = append(rows, &row{name: fmt.Sprint(prefix, rate), title: benchreport.Count(float64(rate)) + suffix,
 			job: load.Job{Kind: load.Deliver, Rate: float64(rate)}, nodes: nodes, systems: entrants,
-			turnLength: length, extra: true, tail: true})
+			defaultRounds: tailTurns, turnLength: length, extra: true, tail: true})
 	}
 	return rows
 }
 
 // TailRows returns those of VersusRows that make up the long run.
 func TailRows() []string { return rowNames(func(r *row) bool { return r.tail }) }
-
-// splitTail divides results into those of the long run, and the others.
-func splitTail(list []*group) (tail, others []*group) {
-	names := TailRows()
-	for _, g := range list {
-		if isVersus(g) && slices.Contains(names, g.variant) {
-			tail = append(tail, g)
-		} else {
-			others = append(others, g)
-		}
-	}
-	return tail, others
-}
 
 func tailTable(lines []latencyLine) benchreport.Table {
 	t := percentileTable(lines, 50, 99, 99.9, 99.99, 100)

@@ -61,7 +61,7 @@ func longRun(t *testing.T, rounds int) (samples []Sample) {
 	return samples
 }
 
-const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n<!-- begin tail-summary -->\n<!-- end tail-summary -->\n" +
+const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n" +
 	"<!-- begin tail-publish -->\n<!-- end tail-publish -->\n<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
 
 func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
@@ -71,8 +71,6 @@ func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | 1.00 | 100 | 100 | 100 | 100 |  |",
 		"| 200 | pauses 3.8% |", "| busy disk |", pausesNote, "5 turns and 100,000 messages", "Commit `abc`",
 		"| p50 ms | 0.50 (0.50-0.50) | better |", "| p50 ms | 2.00 (2.00-2.00) | worse |")
-	wantAll(t, section(page, "tail-summary"), "| MortarMQ, flushing | 1.00 | 100 |",
-		"| Kafka, flushing | 2.00 | 200 | pauses 3.8% |", "| Kafka, not flushing | 0.50 | 50.0 |")
 	wantAll(t, section(page, "tail-publish"), "| MortarMQ, franz-go | 0.50 | 0.50 | 0.50 | 0.50 | 0.50 |")
 	wantAll(t, section(page, "kafka"), "the short run")
 }
@@ -83,9 +81,7 @@ func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
 		samples[i].Unsteady = samples[i].System == kafkaSystem
 	}
 	page := updated(t, "perf.md", tailPage, samples)
-	for _, name := range []string{"tail", "tail-summary"} {
-		wantAll(t, section(page, name), "| 50.0 | not warm, busy disk |", coldNote)
-	}
+	wantAll(t, section(page, "tail"), "| 50.0 | not warm, busy disk |", coldNote)
 }
 
 func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {

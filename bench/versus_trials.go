@@ -162,6 +162,9 @@ func (s *Sample) setResult(res load.Result) {
 	s.MsgsPerSec, s.Overloaded = float64(res.Messages)/res.Elapsed.Seconds(), res.Overloaded
 	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
 	s.Latency, s.PublishLatency = poolableQuantiles(res.Latency), poolableQuantiles(res.PublishLatency)
+	if s.Trace != nil {
+		s.Trace.locateSlowMessages(res, s.Rate)
+	}
 }
 
 // profileClient takes a CPU profile of this process, where the Go clients run, if profiles are wanted.

@@ -1,39 +1,60 @@
-// Command benchpage fills the marked sections of Markdown pages, such as docs/perf.md, from the results of a
-// mortarbench run, and writes their charts.
+// Command benchpage fills the marked sections of Markdown pages, such as docs/perf.md, from the results of one or two
+// mortarbench runs, and writes their charts. Of two runs, it publishes the less favorable one.
 package main
 
 import (
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/bench"
 )
 
 func main() {
-	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl PAGE...")
+	args, runs := os.Args[1:], 1
+	if len(args) > 1 && strings.HasSuffix(args[1], ".jsonl") {
+		runs = 2
+	}
+	if len(args) <= runs {
+		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl [REPEAT/results.jsonl] PAGE...")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2:]); err != nil {
+	if err := run(args[:runs], args[runs:]); err != nil {
 		fmt.Fprintln(os.Stderr, "benchpage:", err)
 		os.Exit(1)
 	}
 }
 
-func run(results string, pages []string) error {
-	f, err := os.Open(results)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	env, samples, err := bench.ReadJSONLines(f)
-	if err != nil {
-		return fmt.Errorf("%s: %w", results, err)
+func run(files, pages []string) (err error) {
+	runs := make([]bench.Results, len(files))
+	for i, file := range files {
+		runs[i], err = readResults(file)
+		if err != nil {
+			return err
+		}
 	}
 	for _, page := range pages {
-		if err := bench.UpdatePage(page, env, samples); err != nil {
+		if len(runs) == 1 {
+			err = bench.UpdatePage(page, runs[0].Env, runs[0].Samples)
+		} else {
+			err = bench.UpdatePageFromTwoRuns(page, runs[0], runs[1])
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func readResults(path string) (r bench.Results, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return r, err
+	}
+	defer f.Close()
+	r.Env, r.Samples, err = bench.ReadJSONLines(f)
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", path, err)
+	}
+	return r, nil
 }

@@ -23,6 +23,8 @@ Examples:
   make bench BASE=main              against a commit or a mortard binary; about 6 minutes
   make bench PEERS=kafka            against Apache Kafka, which needs Java; about 10 minutes
   make bench ROWS=tail PEERS=kafka  the long run for tail latency; under 40 minutes
+  make bench ROWS=headline PEERS=kafka
+                                    the README's table; about 8 minutes
   make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 6 minutes
   make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
   make bench ROWS=publish-1k PROFILE=1
@@ -59,8 +61,8 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 		"nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
-	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, faults, links, tail, "+
-		"or some of "+bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
+	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, faults, headline, "+
+		"links, tail, or some of "+bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,

@@ -104,6 +104,8 @@ func chooseRows(text string) (rows []string) {
 			rows = append(rows, bench.DeployedRows()...)
 		case "faults":
 			rows = append(rows, bench.FaultRows()...)
+		case "headline":
+			rows = append(rows, bench.HeadlineRows()...)
 		case "links":
 			rows = append(rows, bench.LinkRows()...)
 		case "tail":

@@ -94,6 +94,10 @@ type Result struct {
 	Latency *hdrhistogram.Histogram
 	// PublishLatency ends at the broker's response. Only Deliver has it, and only with a Library.
 	PublishLatency *hdrhistogram.Histogram
+	// Timeline has the latencies of a Paced or Deliver job in the order of completion, and Began is when its first
+	// message was due. Only a Library sets them.
+	Timeline []time.Duration
+	Began    time.Time
 	// Overloaded says that the broker did not keep up with a fixed rate.
 	Overloaded bool
 }

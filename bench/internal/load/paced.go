@@ -50,6 +50,8 @@ type pacer struct {
 	crew     crew
 	epoch    time.Time
 	progress *atomic.Uint64
+	// began is when the first message of the last run was due.
+	began time.Time
 
 	mu        sync.Mutex
 	latencies []time.Duration
@@ -83,6 +85,7 @@ func (l Library) paced(ctx context.Context, job Job, progress *atomic.Uint64) (R
 		return Result{}, err
 	}
 	res := Summarize(p.latencies, job.Duration)
+	res.Timeline, res.Began = p.latencies, p.began
 	if job.Kind == Deliver {
 		res.PublishLatency = c[0].Latency()
 	}
@@ -138,6 +141,7 @@ func (p *pacer) run(ctx context.Context, count uint64) error {
 	p.mu.Unlock()
 	p.crew[0].Latency().Reset()
 	want, start := p.progress.Load()+expected, time.Since(p.epoch)+time.Millisecond
+	p.began = p.epoch.Add(start)
 	chunk := make([]message, 1)
 	for i := range count {
 		s, due := p.crew[i%uint64(len(p.crew))], start+dueAfter(i, p.job.Rate)

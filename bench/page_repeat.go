@@ -1,0 +1,99 @@
+package bench
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+)
+
+// unrepeatedText replaces the verdict on a lead that the other run does not show.
+const unrepeatedText = "in one run only"
+
+// Results are those of one whole run, as ReadJSONLines returns them.
+type Results struct {
+	Env     *Environment
+	Samples []Sample
+}
+
+// UpdatePageFromTwoRuns is UpdatePage for two runs of the same rows. All figures come from the run that is less
+// favorable to MortarMQ, and a lead is stated only if both runs show it.
+func UpdatePageFromTwoRuns(path string, a, b Results) error {
+	commit := func(r Results) string { return strings.TrimSuffix(r.Env.Commit, "-dirty") }
+	switch {
+	case a.Env.Time.Equal(b.Env.Time):
+		return errors.New("both results are from the same run")
+	case commit(a) != commit(b):
+		return fmt.Errorf("the runs measured different commits, %s and %s", a.Env.Commit, b.Env.Commit)
+	}
+	first, second := groups(a.Samples), groups(b.Samples)
+	if err := cmp.Or(linkRepeats(first, second), linkRepeats(second, first)); err != nil {
+		return err
+	}
+	env, published := *a.Env, first
+	if advantageOverRepeat(first) > 0 {
+		env, published = *b.Env, second
+	}
+	env.repeated = true
+	return writeSections(path, pageSections(&env, published))
+}
+
+// linkRepeats points each result to its counterpart in the other run. Only a rate beyond saturation may lack one.
+func linkRepeats(list, other []*group) error {
+	for _, g := range list {
+		g.repeat = find(other, g.workload, g.variant, g.system, g.size)
+		rate := g.samples[0].Rate
+		if g.repeat == nil && g.variant == deliveryRow(int(rate)) && beyondSaturation(other, rate) {
+			continue
+		}
+		if g.repeat == nil || len(g.repeat.samples) != len(g.samples) {
+			return fmt.Errorf("the runs differ in the turns of %s in %s: pass two whole runs of one command",
+				g.system, g.variant)
+		}
+	}
+	return nil
+}
+
+// advantageOverRepeat is positive if a run is more favorable to MortarMQ than its repeat. In each row, it takes the
+// mean gain of MortarMQ's systems, less that of the other brokers.
+func advantageOverRepeat(list []*group) (sum float64) {
+	for _, r := range versusRows() {
+		var ours, theirs []float64
+		for _, system := range r.systems {
+			switch g := find(list, Versus, r.name, system, 0); {
+			case g == nil || g.repeat == nil || system == floorName:
+			case strings.HasPrefix(system, mortardName):
+				ours = append(ours, gainOverRepeat(r, g))
+			default:
+				theirs = append(theirs, gainOverRepeat(r, g))
+			}
+		}
+		sum += meanOrZero(ours) - meanOrZero(theirs)
+	}
+	return sum
+}
+
+// gainOverRepeat returns the logarithm of the factor by which a result is better than its repeat: in the p50 and the
+// p99 together, or else in the row's first figure.
+func gainOverRepeat(r *row, g *group) float64 {
+	gain := func(good direction, value, repeated float64) float64 {
+		if value <= 0 || repeated <= 0 {
+			return 0
+		}
+		return float64(good) * math.Log(value/repeated)
+	}
+	if r.measuresLatency() {
+		a, b := g.pooledLatency(wholeLatency), g.repeat.pooledLatency(wholeLatency)
+		return (gain(lower, a.At(50), b.At(50)) + gain(lower, a.At(99), b.At(99))) / 2
+	}
+	f := r.compared()[0]
+	return gain(f.good, g.spread(f.value).median, g.repeat.spread(f.value).median)
+}
+
+func meanOrZero(values []float64) (mean float64) {
+	for _, v := range values {
+		mean += v / float64(len(values))
+	}
+	return mean
+}

@@ -1,0 +1,112 @@
+package bench
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func pageWith(sections ...string) (page string) {
+	for _, name := range sections {
+		page += "<!-- begin " + name + " -->\n<!-- end " + name + " -->\n"
+	}
+	return page
+}
+
+func runAt(second int64, samples ...[]Sample) Results {
+	return Results{&Environment{Commit: "abc", CPUs: 2, Time: time.Unix(second, 0)}, slices.Concat(samples...)}
+}
+
+// headlineTurnsOf returns a whole row in which each of headlineSystems has a constant latency in ms.
+func headlineTurnsOf(r *row, ms ...float64) (samples []Sample) {
+	for i, system := range headlineSystems {
+		h := newHist()
+		h.RecordValues(int64(ms[i]*1e6), int64(r.job.Messages(r.turnLength)))
+		for round := range headlineTurns {
+			samples = append(samples, Sample{Workload: Versus, Variant: r.name, System: system, Size: kib,
+				Round: round + 1, Latency: poolableQuantiles(h), CPU: &CPUSplit{Other: 97, Stolen: 3}})
+		}
+	}
+	return samples
+}
+
+// updatedFromTwo also checks that the order of the runs does not matter.
+func updatedFromTwo(t *testing.T, text string, a, b Results) string {
+	t.Helper()
+	path := tempPage(t, "perf.md", text)
+	if err := UpdatePageFromTwoRuns(path, a, b); err != nil {
+		t.Fatal(err)
+	}
+	page := readText(t, path)
+	if err := UpdatePageFromTwoRuns(path, b, a); err != nil || readText(t, path) != page {
+		t.Errorf("the other order changed the page or failed: %v", err)
+	}
+	return page
+}
+
+func TestTwoRuns_HeadlineHasTheSmallerLeadAndOnlyRepeatedClaims(t *testing.T) {
+	steady, stall := headlineSteadyRow(), headlineStallRow()
+	// MortarMQ is slower in the first run, but its lead is larger.
+	first := runAt(1, headlineTurnsOf(steady, 2, 18, 1), headlineTurnsOf(stall, 4, 400, 4))
+	second := runAt(2, headlineTurnsOf(steady, 1, 2, 1), headlineTurnsOf(stall, 4, 100, 8))
+	page := updatedFromTwo(t, pageWith("headline", "headline-leads", "headline-losses", "headline-ratios"), first, second)
+	t.Log(page)
+	wantAll(t, section(page, "headline"), "| 1.00 / 1.00 | 2.00 / 2.00 | 1.00 / 1.00 |\n", "| 100 / 100 |", "3.0%")
+	leads := section(page, "headline-leads")
+	wantAll(t, leads, "a flushing Kafka", "p50 and p99 under a steady load; p50 and p99 while a disk stalls")
+	if strings.Contains(leads, "does not flush") || strings.Contains(page, "warming up") {
+		t.Error("the page claims a lead that one run lacks, or calls a warm Kafka cold")
+	}
+	wantAll(t, section(page, "headline-losses"), "does not flush:\n  p50 and p99 under a steady load.")
+	wantAll(t, section(page, "headline-ratios"), "| 0.50 (0.50-0.50) | 1.00 (1.00-1.00) | "+unrepeatedText)
+
+	for i := range second.Samples {
+		second.Samples[i].Unsteady = true
+	}
+	wantAll(t, updatedFromTwo(t, pageWith("headline", "headline-leads"), first, second), "still warming up", "No lead")
+}
+
+func TestTwoRuns_ALeadInThroughputMustRepeat(t *testing.T) {
+	kafka := slices.Concat(rates(smallRow, kafkaSystem, 10, 10, 10), rates(largeRow, kafkaSystem, 10, 10, 10))
+	page := updatedFromTwo(t, pageWith("kafka"),
+		runAt(1, kafka, rates(smallRow, batchSystem, 90, 90, 90), rates(largeRow, batchSystem, 10, 10, 10)),
+		runAt(2, kafka, rates(smallRow, batchSystem, 20, 20, 20), rates(largeRow, batchSystem, 15, 15, 15)))
+	wantAll(t, page, "| 2.00 (2.00-2.00) | better |", "| 1.50 (1.50-1.50) | "+unrepeatedText, "less favorable of two")
+}
+
+func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
+	steady, stall := headlineTurnsOf(headlineSteadyRow(), 1, 2, 3), headlineTurnsOf(headlineStallRow(), 1, 2, 3)
+	whole, later := runAt(1, steady, stall), runAt(2, steady, stall)
+	later.Env.Commit = "def"
+	path := tempPage(t, "README.md", pageWith("headline"))
+	for want, err := range map[string]error{
+		"needs two runs":      UpdatePage(path, whole.Env, whole.Samples),
+		"the same run":        UpdatePageFromTwoRuns(path, whole, whole),
+		"different commits":   UpdatePageFromTwoRuns(path, whole, later),
+		"differ in the turns": UpdatePageFromTwoRuns(path, whole, runAt(2, steady, stall[1:])),
+		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady), runAt(2, steady)),
+		"only 4 turns":        UpdatePageFromTwoRuns(path, runAt(1, steady, stall[1:]), runAt(2, steady, stall[1:])),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	if page := readText(t, path); page != pageWith("headline") {
+		t.Errorf("the page became %s", page)
+	}
+}
+
+func TestUpdatePage_SeparatesDeliveryFromPublishingAndMarksTmpfs(t *testing.T) {
+	tmpfs := delivered(1000, tmpfsSystem, 7, 0)
+	for i := range tmpfs {
+		tmpfs[i].Variant, tmpfs[i].PublishLatency = tmpfsRow, delivered(1000, tmpfsSystem, 3, 0)[0].Latency
+	}
+	page := updated(t, "perf.md", pageWith("delivery", "latency"),
+		slices.Concat(tmpfs, rates(largeRow, floorName, 2, 2, 2), rates(largeRow, batchSystem, 1, 1, 1)))
+	wantAll(t, section(page, "delivery"), "| 1,000/s, tmpfs | 0.50 | 7.00 |", tmpfsNote)
+	wantAll(t, section(page, "latency"), "| 3.00 |")
+	if strings.Count(page, "| 7.00 |") != 1 || strings.Count(page, "| 3.00 |") != 1 {
+		t.Errorf("a figure stands twice:\n%s", page)
+	}
+}

@@ -1,0 +1,73 @@
+package bench
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// writerKind, followed by a path, makes RunEchoServer run the independent writer.
+	writerKind = "writer:"
+	// The writer overwrites and flushes writerBytes, and then sleeps for writerSleep.
+	writerBytes = 4 << 10
+	writerSleep = 10 * time.Millisecond
+)
+
+// WriterFlush is one write and flush of the independent writer.
+type WriterFlush struct {
+	Began time.Time
+	Took  time.Duration
+	// DeviceBytes were read, written or discarded by all users of the device meanwhile. It is 0 if that is unknown.
+	DeviceBytes int64
+}
+
+// runWriter is the probe that shares only the device with the broker. Its result is its longest WriterFlush.
+func runWriter(path string) error {
+	file, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	device := blockDevice(filepath.Dir(path))
+	if _, err := timeFlush(file, device); err != nil { // the first one allocates the block
+		return err
+	}
+	ended := watchInput()
+	fmt.Println()
+	var longest WriterFlush
+	for longest.Took == 0 || !ended() {
+		flush, err := timeFlush(file, device)
+		if err != nil {
+			return err
+		}
+		if flush.Took > longest.Took {
+			longest = flush
+		}
+		time.Sleep(writerSleep)
+	}
+	return json.NewEncoder(os.Stdout).Encode(longest)
+}
+
+func timeFlush(file *os.File, device string) (flush WriterFlush, err error) {
+	before, err := readDeviceState(device)
+	if err != nil {
+		return flush, err
+	}
+	var block [writerBytes]byte
+	flush.Began = time.Now()
+	if _, err := file.WriteAt(block[:], 0); err != nil {
+		return flush, err
+	}
+	if err := unix.Fdatasync(int(file.Fd())); err != nil {
+		return flush, fmt.Errorf("flush %s: %w", file.Name(), err)
+	}
+	flush.Took = time.Since(flush.Began)
+	after, err := readDeviceState(device)
+	flush.DeviceBytes = after.movedBytes - before.movedBytes
+	return flush, err
+}
