@@ -355,7 +355,7 @@ func (wb *writeback) copyAndSubmit(st *stream) bool {
 //
 // Direct writes of a stream with at least a piece pending end at multiples of the piece size in the file. No block
 // between two of them then goes through the page cache, and they do not straddle the device's allocation units; see
-// docs/internals/benchmarking.md#performance-decisions.
+// docs/internals/performance-decisions.md.
 func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte {
 	piece := wb.pass.pace.pieceBytes
 	if wb.isUrgent() {
