@@ -10,10 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestLine_TheServersTCPSeesTheRoundTrip(t *testing.T) {
+	testsize.Invasive(t)
 	if err := Supported(); err != nil {
 		t.Skip(err)
 	}
