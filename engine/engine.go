@@ -29,6 +29,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/internal/volume"
@@ -57,6 +58,7 @@ type Engine struct {
 	ioBackendReason string
 
 	shardBufferPools []*ring.Pool
+	partitionAccount *headroom.Account // shared by the shards
 	shards           shard.Set
 	coord            *coord.Coordinator
 	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
@@ -150,6 +152,7 @@ func Open(opts Options) (*Engine, error) {
 		DLQRetention:            opts.DLQRetention,
 		TailBytes:               opts.TailBytes,
 		WaitingFetchBytes:       opts.Memory.Size() / 2,
+		Headroom:                opts.Headroom,
 		Seed:                    opts.Seed,
 		Logger:                  opts.Logger,
 		Latency:                 opts.Latency,
@@ -158,6 +161,7 @@ func Open(opts Options) (*Engine, error) {
 		FollowClockSteps:        opts.cluster == nil,
 	}, log, store, e.shardIndex, journals)
 	e.backgroundIOBudgets = opts.ioBudgetsByShard(journals)
+	e.partitionAccount = opts.Headroom.Open("delete unused topics or groups")
 	cfg := &shard.Config{
 		Env: runloop.Env{
 			Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped,
@@ -168,7 +172,7 @@ func Open(opts Options) (*Engine, error) {
 		OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
 		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
 		FullRoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
-		Memory:         opts.Memory, TopicName: e.topicName,
+		Memory:         opts.Memory, TopicName: e.topicName, PartitionAccount: e.partitionAccount,
 	}
 	for i := range journals {
 		e.shardBufferPools = append(e.shardBufferPools, opts.newPool(journals))
@@ -252,6 +256,8 @@ func (e *Engine) freeMemory() {
 		p.Retire()
 		e.shards[i].LeaveMemoryPool()
 	}
+	e.coord.ReleaseHeadroom()
+	e.partitionAccount.Set(0, 0)
 }
 
 // abortOpen stops the goroutines of an Open that failed.

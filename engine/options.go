@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/jobs"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/volume"
@@ -50,6 +51,8 @@ type Options struct {
 	MemoryTargetBytes *atomic.Int64
 	// Memory is the pool from which the queues of publishes borrow. If it is nil, each has its full size.
 	Memory *budget.Pool
+	// Headroom refuses topics, partitions and groups that do not fit in memory. If it is nil, all fit.
+	Headroom *headroom.Gate
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
 	MaxOpenFiles int

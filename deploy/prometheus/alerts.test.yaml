@@ -958,6 +958,18 @@ tests:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations: {summary: 'bad is close to its memory limit'}
 
+  - name: MortarMQCreationsRefused ignores old refusals
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_memory_creations_refused_total{instance="bad"}', values: '0x12 1x3'}
+      - {series: 'mortarmq_memory_creations_refused_total{instance="good"}', values: '0 5x15'}
+    alert_rule_test:
+      - alertname: MortarMQCreationsRefused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad has no memory for more topics or groups'}
+
   - name: MortarMQHandshakeQueue ignores a storm that passes
     interval: 1m
     input_series:

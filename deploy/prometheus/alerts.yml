@@ -95,6 +95,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is close to its memory limit'
+      - alert: MortarMQCreationsRefused
+        expr: increase(mortarmq_memory_creations_refused_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has no memory for more topics or groups'
       # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
       - alert: MortarMQWritesFenced
         expr: mortarmq_writes_fenced > 0

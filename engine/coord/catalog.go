@@ -28,6 +28,7 @@ type catalog struct {
 	spreadRules    *spreadTopicRules
 	retention      *retention
 	membership     *membership
+	admission      *memoryAdmission
 	heldDeliveries *heldDeliveries
 	groupCatalog   *groupCatalog
 	purger         *purger
@@ -168,6 +169,9 @@ func (c *catalog) createTopic(d *declareRequest) error {
 		err = c.compaction.checkSettings(d, nil, d.settings)
 	}
 	if err = cmp.Or(err, c.features.checkTopicSettings(d.settings)); err != nil {
+		return err
+	}
+	if err := c.admission.checkTopic(d.topicName); err != nil {
 		return err
 	}
 	id, err := c.topicIDs.nextID(d.topicName)

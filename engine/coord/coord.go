@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
@@ -81,6 +82,8 @@ type Options struct {
 	TailBytes int64
 	// WaitingFetchBytes limits the memory of FETCH frames that wait for new messages. 0 means 320 MiB for each shard.
 	WaitingFetchBytes int64
+	// Headroom refuses topics and groups that do not fit in memory. If it is nil, all fit.
+	Headroom *headroom.Gate
 	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
 	// Alone means that the node has no peers although Standby is set. It cannot get missing data from another node.
@@ -198,6 +201,7 @@ type Coordinator struct {
 	sessions          *sessions
 	metaLog           *metaLog
 	features          *featureGate
+	admission         *memoryAdmission
 	topicIDs          *topicIDs
 	trims             *localTrims
 	lossReport        *lossReport
@@ -247,6 +251,7 @@ func (c *Coordinator) newParts(journals Log) {
 	c.topics = port.NewRegistryHolder(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, nodeStatus: status, meta: meta, metaLog: log}
+	c.admission = newMemoryAdmission(opts.Headroom, meta, c.proposedCounts)
 	recycler, _ := c.store.(Recycler)
 	c.topicIDs = &topicIDs{
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, journalOf: place, recycler: recycler,
@@ -282,16 +287,18 @@ func (c *Coordinator) newParts(journals Log) {
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
 		topicChanges: changes, features: c.features, spreadRules: shares, retention: c.retention,
 		membership: c.membership, groupChanges: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{},
+		admission: c.admission,
 	}
 	c.membership.expireGroup, c.membership.markLogFailed = groups.deleteIdleGroup, c.markLogFailed
 
 	c.subscribeHandler = &subscribeHandler{
 		opts: opts, nodeStatus: status, meta: meta, topics: c.topics, changes: changes,
-		membership: c.membership, groupCatalog: groups,
+		membership: c.membership, groupCatalog: groups, admission: c.admission,
 	}
 	c.catalog = &catalog{opts: opts, nodeStatus: status, meta: meta, metaLog: log, store: c.store, loopPauser: loops,
 		sessions: c.sessions, changes: changes, features: c.features, topicIDs: c.topicIDs, spreadRules: shares,
-		retention: c.retention, membership: c.membership, heldDeliveries: c.heldDeliveries, groupCatalog: groups}
+		retention: c.retention, membership: c.membership, heldDeliveries: c.heldDeliveries, groupCatalog: groups,
+		admission: c.admission}
 	c.catalog.purger = &purger{
 		nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
 		journals: journals, postToCoordinator: post,
@@ -317,6 +324,18 @@ func (c *Coordinator) newParts(journals Log) {
 		topicIDs: c.topicIDs, heldDeliveries: c.heldDeliveries, catalog: c.catalog,
 	}
 }
+
+// proposedCounts returns what uncommitted proposals will add to the metadata.
+func (c *Coordinator) proposedCounts() metadata.Counts {
+	groups := c.catalog.groupCatalog
+	return metadata.Counts{
+		Topics: c.topicIDs.pendingCreationCount, Groups: groups.pendingCreationCount,
+		GroupPartitions: groups.pendingPartitionCount, Cursors: c.membership.reservedCursorCount,
+	}
+}
+
+// ReleaseHeadroom returns the coordinator's part of Options.Headroom. Call it once no turn can follow.
+func (c *Coordinator) ReleaseHeadroom() { c.admission.release() }
 
 func (c *Coordinator) createLoops(log Log) {
 	o := &c.opts

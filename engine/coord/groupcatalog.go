@@ -25,6 +25,7 @@ type groupCatalog struct {
 	spreadRules  *spreadTopicRules
 	retention    *retention
 	membership   *membership
+	admission    *memoryAdmission
 
 	groupChanges changeQueue[groupKey]
 	// pendingCreationCount counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those
@@ -32,6 +33,8 @@ type groupCatalog struct {
 	pendingCreationCount int
 	pendingReusedIDs     map[uint16]bool
 	lastReusedID         uint16
+	// pendingPartitionCount sums the partitions of the groups whose creation is in flight.
+	pendingPartitionCount int
 }
 
 type groupKey struct {
@@ -147,9 +150,13 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	); err != nil {
 		return err
 	}
-	cursors := int(c.meta.Topic(topic).Partitions)
+	partitions := int(c.meta.Topic(topic).Partitions)
+	cursors := partitions
 	if m.Settings.Broadcast {
 		cursors = 0 // a broadcast group's cursors are counted for each member that joins
+	}
+	if err := c.admission.checkGroup(spec.name, partitions, cursors); err != nil {
+		return err
 	}
 	created := func() error {
 		if c.topicChanges.deletingTopicIDs[topic] {
@@ -162,14 +169,17 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	}
 	err = c.proposeChange(groupKey{spec.name, topic}, m, created, func(err error) {
 		c.pendingCreationCount--
+		c.pendingPartitionCount -= partitions
 		delete(c.pendingReusedIDs, id)
 		c.membership.reservedCursorCount -= cursors
+		c.admission.report() // now, or a measurement later in this turn would count the group twice
 		done(err)
 	})
 	if err != nil {
 		return err
 	}
 	c.pendingCreationCount++
+	c.pendingPartitionCount += partitions
 	if id <= c.meta.LastGroup() {
 		c.pendingReusedIDs[id], c.lastReusedID = true, id
 	}

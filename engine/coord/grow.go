@@ -41,6 +41,9 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	if result.Added > 0 {
 		err = c.checkGrowth(d, t)
 	}
+	if err == nil {
+		err = c.admission.checkGrowth(t, result.Added, cursors)
+	}
 	if err != nil || result.Added == 0 || d.hasFlag(protocol.DeclareFlagDryRun) {
 		respond(err)
 		return nil

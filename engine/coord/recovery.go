@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/trim"
+	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
@@ -49,11 +50,13 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 // RestoreLedger initializes a journal's ledger from a cursor snapshot that includes the records up to position. It does
 // not keep the snapshot's memory.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
+	c.admission.reportWithCursors(c.pauser.ensurePaused().CursorCount() + ledger.SnapshotCursorCount(snapshot))
 	return c.pauser.ensurePaused().LoadCursorCheckpoint(journal, position, snapshot)
 }
 
 // ReplayLedger applies one record of a journal's ledger. It does not keep r.
 func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
+	c.admission.reportWithCursors(c.pauser.ensurePaused().CursorCount())
 	return c.pauser.ensurePaused().ReplayLedgerRecord(journal, r)
 }
 
@@ -128,6 +131,7 @@ func (c *Coordinator) Recovered() error {
 		// as if its group had been deleted.
 		return nil
 	}
+	c.admission.report()
 	c.topics.Load(c.meta)
 	c.catalog.orphans = findOrphans(c.catalog)
 	c.trimWriter.becomeLeader()

@@ -164,6 +164,7 @@ func (c *Coordinator) runCoordinatorTurn() (next time.Duration, due bool) {
 	c.loops.CoordinatorPulse.Beat()
 	c.readClocks()
 	c.handleQueuedEvents()
+	c.admission.report()
 	if !c.nodeStatus.isLeader() {
 		return c.trims.tick()
 	}

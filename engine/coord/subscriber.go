@@ -36,6 +36,7 @@ type subscribeHandler struct {
 	topics       *port.RegistryHolder
 	changes      *topicChanges
 	membership   *membership
+	admission    *memoryAdmission
 	groupCatalog *groupCatalog
 
 	lastSubUniqueID uint64
@@ -154,6 +155,9 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 		return err
 	}
 	if spec.isBroadcast && s.rejoinMemberID == 0 {
+		if err := b.admission.checkBroadcastMember(g); err != nil {
+			return err
+		}
 		if err := b.membership.reserveCursors(s, len(g.Parts)); err != nil {
 			return err
 		}

@@ -87,6 +87,9 @@ func NewBook(source Source, room *Room) *Book {
 // Cursor returns the cursor of k, nil if there is none.
 func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.mapKey()] }
 
+// CursorCount returns the number of cursors.
+func (b *Book) CursorCount() int { return len(b.cursors) }
+
 // Knows reports whether the book still has any cursor of the given group, even if the group has been deleted.
 func (b *Book) Knows(group uint16) bool { return b.cursorCountByGroup[uint32(group)] > 0 }
 

@@ -30,6 +30,14 @@ const (
 	snapshotEntryBytes        = 8 + 2 + 1 + 1 + 4 + 8 + 8
 )
 
+// SnapshotCursorCount returns how many cursors a snapshot says that it has, or 0 if it is too short.
+func SnapshotCursorCount(data []byte) int {
+	if len(data) < 5 {
+		return 0
+	}
+	return int(binary.BigEndian.Uint32(data[1:]))
+}
+
 // AppendSnapshot appends the state that results from the records committed so far. A message whose DELIVER is not
 // committed yet counts as fresh in the snapshot. If the snapshot listed the message and its DELIVER were then lost, the
 // log would have a gap before the next DELIVER.

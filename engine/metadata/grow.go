@@ -74,6 +74,7 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 	for _, g := range t.Groups() {
 		s.cursorCount -= g.Cursors()
 		g.Parts, g.Added = append(g.Parts, make([]Part, added)...), g.Added+added
+		s.groupPartitionCount += int(added)
 		s.cursorCount += g.Cursors()
 		for i := range g.Members {
 			g.Members[i].Added += added

@@ -130,6 +130,7 @@ type State struct {
 	highestGroupID        uint16
 	partitionCount        int // of all topics
 	trimmableTopicCount   int // topics that may have to remove messages; see Limited
+	groupPartitionCount   int // of all groups
 	cursorCount           int // cursors of all groups, see Group.Cursors
 
 	topics          map[uint16]*Topic
@@ -393,6 +394,7 @@ func (s *State) addGroup(g *Group) {
 	s.groupsByName[groupNameKey{g.Name, g.Topic}] = g
 	s.sortedGroups.insert(g, (*Group).compare)
 	s.topics[g.Topic].groups.insert(g, (*Group).compare)
+	s.groupPartitionCount += len(g.Parts)
 	s.cursorCount += g.Cursors()
 }
 
@@ -403,6 +405,7 @@ func (s *State) removeGroup(g *Group) {
 	delete(s.groups, g.ID)
 	delete(s.groupsByName, groupNameKey{g.Name, g.Topic})
 	s.sortedGroups.noteDeletion()
+	s.groupPartitionCount -= len(g.Parts)
 	s.cursorCount -= g.Cursors()
 }
 

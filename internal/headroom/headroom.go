@@ -20,8 +20,10 @@ const (
 	floorDivisor = 32
 	// A measurement is requested once the estimates have grown by 1/remeasureDivisor of the limit.
 	remeasureDivisor = 16
-	logInterval      = time.Minute
-	mib              = 1 << 20
+	// The warning of Expect is repeated when the state has grown by 1/warningStepDivisor.
+	warningStepDivisor = 16
+	logInterval        = time.Minute
+	mib                = 1 << 20
 )
 
 // Measurement is the state of the process after a garbage collection.
@@ -30,7 +32,18 @@ type Measurement struct {
 	LimitBytes int64
 	// FreeBytes is how much more live heap fits. It is negative if there is too much already.
 	FreeBytes int64
+	// UsedBytes is the live heap, without what is in transit.
+	UsedBytes int64
 }
+
+// Error is a refusal. It wraps protocol.CodeQuotaExceeded.
+type Error struct {
+	// Text says what was refused, and the remedy.
+	Text string
+}
+
+func (e *Error) Error() string { return e.Text + ": " + e.Unwrap().Error() }
+func (e *Error) Unwrap() error { return protocol.CodeQuotaExceeded }
 
 // Gate admits lasting state while it fits. Any goroutine may call the methods of a Gate and its accounts, and none of
 // them waits for a measurement.
@@ -38,12 +51,14 @@ type Gate struct {
 	log                *slog.Logger
 	requestMeasurement func()
 
-	mu           sync.Mutex
-	measured     Measurement
-	grownBytes   int64 // the change of all accounts since the measurement
-	reserveBytes int64 // the reserves of all accounts
-	refusals     uint64
-	loggedAt     time.Time
+	mu            sync.Mutex
+	measured      Measurement
+	grownBytes    int64 // the change of all accounts since the measurement
+	reserveBytes  int64 // the reserves of all accounts
+	expectedBytes int64 // see Expect
+	warnedBytes   int64 // expectedBytes at the last warning, or 0
+	refusals      uint64
+	loggedAt      time.Time
 }
 
 // NewGate returns a gate. It calls requestMeasurement, which must not block, when it wants a call of Update soon.
@@ -65,7 +80,35 @@ func (g *Gate) Stats() (freeBytes int64, refusals uint64) {
 	return max(g.freeBytes(), 0), g.refusals
 }
 
-func (g *Gate) freeBytes() int64 { return g.measured.FreeBytes - g.grownBytes - g.reserveBytes }
+func (g *Gate) capacityBytes() int64 { return g.measured.UsedBytes + g.measured.FreeBytes }
+
+func (g *Gate) freeBytes() int64 {
+	free := g.measured.FreeBytes - g.grownBytes
+	if g.expectedBytes > 0 {
+		free = min(free, g.capacityBytes()-g.expectedBytes)
+	}
+	return free - g.reserveBytes
+}
+
+// Expect sets the least heap that the stored state takes on a leader. A measurement shows less during a start, and on a
+// follower. If the state does not fit, Expect warns with the memory that it needs.
+func (g *Gate) Expect(bytes int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.expectedBytes = bytes
+	switch {
+	case bytes <= g.capacityBytes():
+		g.warnedBytes = 0
+	case bytes > g.warnedBytes+g.warnedBytes/warningStepDivisor:
+		g.warnedBytes = bytes
+		// The live heap takes a third more for garbage. A further eighth covers the margin of a container, and the
+		// growth until the next warning.
+		needed := (g.measured.LimitBytes - g.freeBytes()/3*4) / 8 * 9
+		g.log.Warn(fmt.Sprintf("the stored topics and groups need about %dMiB of memory, so the broker may be killed; "+
+			"raise its memory limit", needed/mib), logevent.MemoryStateTooLarge.Attr(),
+			"needed_bytes", needed, "limit_bytes", g.measured.LimitBytes)
+	}
+}
 
 // Account is the estimated heap of one kind of state. A nil *Account admits everything.
 type Account struct {
@@ -82,8 +125,8 @@ func (g *Gate) Open(remedy string) *Account {
 	return &Account{gate: g, remedy: remedy}
 }
 
-// Admit adds bytes to the account if they fit. Otherwise it counts and logs the refusal, and returns an error that
-// wraps protocol.CodeQuotaExceeded. what names the creation, as in `group "billing"`.
+// Admit adds bytes to the account if they fit. Otherwise it counts and logs the refusal, and returns an *Error.
+// what names the creation, as in `group "billing"`.
 func (a *Account) Admit(what string, bytes int64) error {
 	if a == nil {
 		return nil
@@ -154,6 +197,6 @@ func (a *Account) check(what string, bytes int64) error {
 			logevent.MemoryCreationRefused.Attr(), "what", what, "needed_bytes", bytes, "limit_bytes", limit,
 			"refusals", g.refusals)
 	}
-	return fmt.Errorf("not enough memory for %s: %s, or raise the broker's memory limit of %dMiB: %w",
-		what, a.remedy, limit/mib, protocol.CodeQuotaExceeded)
+	return &Error{fmt.Sprintf("not enough memory for %s: %s, or raise the broker's memory limit of %dMiB",
+		what, a.remedy, limit/mib)}
 }

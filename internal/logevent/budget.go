@@ -12,6 +12,8 @@ var (
 		"the limit leaves for the heap. The broker goes beyond the limit, and a container may be killed.")
 	MemoryCreationRefused = define("memory.creation_refused", "A topic, partition, group or member was refused "+
 		"because it does not fit in memory. Delete unused ones, or raise the limit. It is logged at most once a minute.")
+	MemoryStateTooLarge = define("memory.state_too_large", "The stored topics and groups do not fit in this node's "+
+		"memory. It loads them anyway, and may be killed. The record says how much memory it needs.")
 	KafkaClientStalled = define("kafka.client_stalled", "A Kafka connection was closed because its client had "+
 		"stopped in the middle of a request or response: for 30 s, or for 10 s while others waited for its memory.")
 )

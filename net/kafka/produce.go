@@ -436,6 +436,8 @@ func appendErrorCode(a *engine.Append) int16 {
 		return api.ErrNotLeaderOrFollower
 	case protocol.CodeStorageHighWatermark, protocol.CodeInternal:
 		return api.ErrKafkaStorageError
+	case protocol.CodeQuotaExceeded:
+		return api.ErrPolicyViolation
 	case protocol.CodeInvalidTopic:
 		return importwire.ErrNotCopying
 	case protocol.CodeSeqGap:

@@ -80,6 +80,14 @@ func (s *Service) KeepOrphanPartitions(matches func(topic, partition uint16) boo
 	return counts
 }
 
+// CursorCount returns the number of cursors in all journals.
+func (s *Service) CursorCount() (n int) {
+	for _, d := range s.loops {
+		n += d.ledger.stateMachine.CursorCount()
+	}
+	return n
+}
+
 // Cursors yields every cursor of every journal.
 func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	return func(yield func(*ledger.Cursor) bool) {

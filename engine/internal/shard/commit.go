@@ -183,6 +183,7 @@ func (s *Shard) markCommitted(r *wal.Round) {
 		e := &r.Entries[i]
 		if e.Stream.Kind == wal.Messages && !s.deletedTopics.has(e.Stream.Topic) {
 			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
+			s.partitionMemory.charge(p)
 			if s.repl == nil {
 				p.assertContiguous(e)
 			}

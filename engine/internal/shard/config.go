@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/wal"
@@ -62,6 +63,8 @@ type Config struct {
 	// Memory is the pool from which the publish queues borrow, or nil. TopicName names a topic in its reports.
 	Memory    *budget.Pool
 	TopicName func(id uint16) string
+	// PartitionAccount is charged for each partition that has messages. It may be nil.
+	PartitionAccount *headroom.Account
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. To keep publishes

@@ -227,6 +227,9 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		b.releasePayload(r)
 		return true
 	}
+	if part.lastAppendedSeq == 0 && full == nil {
+		full = s.partitionMemory.admit(part) // a lack of memory is handled like a full disk
+	}
 	var key producer.Key
 	var w *producer.Window
 	if r.producerID != 0 {

@@ -79,6 +79,7 @@ func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 			s.metaSeq = last
 		case wal.Messages:
 			p := s.ensurePartition(id.Topic, id.Partition)
+			s.partitionMemory.charge(p)
 			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = last, last, rec.LastTimes[id]
 		case wal.Replica: // this stream holds the log positions of rounds, and has no sequence to restore
 		}

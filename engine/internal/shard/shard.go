@@ -66,6 +66,7 @@ type partition struct {
 	// endUnknown is set if damage hides where the partition ends, so lastAppendedSeq and lastCommittedSeq may be too
 	// low.
 	endUnknown       bool
+	memoryCharged    bool // see partitionMemory
 	openTxnProducers txnProducerEpochs
 }
 
@@ -128,10 +129,11 @@ type Shard struct {
 	dedup              *producer.Dedup
 	topicIDRecycler    topicIDRecycler
 	partitionsByTopic  [][]*partition // by topic id, by partition
-	deletedTopics      topicSet       // deleted topics, whose publishes and records may still arrive
-	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion may be uncommitted
-	ledgerSeq          wal.Sequence   // sequence of the last ledger record appended
-	metaSeq            wal.Sequence   // sequence of the last metadata record appended
+	partitionMemory    partitionMemory
+	deletedTopics      topicSet     // deleted topics, whose publishes and records may still arrive
+	topicsWithoutFiles topicSet     // deletedTopics, plus those whose deletion may be uncommitted
+	ledgerSeq          wal.Sequence // sequence of the last ledger record appended
+	metaSeq            wal.Sequence // sequence of the last metadata record appended
 	epoch              wal.Epoch
 	// closing is set when the shard must finish what is queued and stop. loopEnded is set once it has done so.
 	closing, loopEnded bool
@@ -177,7 +179,8 @@ func New(id int, cfg *Config) *Shard {
 		done: make(chan struct{}), volume: newVolume("", id),
 		dedup:              producer.NewDedup(producer.MaxDedupBytes),
 		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
-		queueUsage: newQueueUsage(id, cfg.Memory, cfg.TopicName),
+		queueUsage:      newQueueUsage(id, cfg.Memory, cfg.TopicName),
+		partitionMemory: partitionMemory{cfg.PartitionAccount, cfg.TopicName},
 	}
 	s.flushPolicy = flushPolicy{shard: id, slowDisk: &cfg.slowDiskDetector, contention: &cfg.contention}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
@@ -427,6 +430,7 @@ func (s *Shard) dropTopicState(topics ...uint16) {
 		s.topicsWithoutFiles.add(topic)
 		s.publishTimer.stats.Topics.Forget(topic)
 		if int(topic) < len(s.partitionsByTopic) {
+			s.partitionMemory.release(s.partitionsByTopic[topic])
 			s.partitionsByTopic[topic] = nil
 		}
 	}

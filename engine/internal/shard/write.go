@@ -143,6 +143,10 @@ func (s *Shard) checkAtomicWrite(w *port.Write) *port.Refusal {
 		if code, text := s.checkPartitionWritable(m.Topic, m.Partition, m.Incarnation); code != 0 {
 			return &port.Refusal{Code: code, Text: text, MessageIndex: i}
 		}
+		if refusal := s.partitionMemory.admit(s.ensurePartition(m.Topic, m.Partition)); refusal != nil {
+			refusal.MessageIndex = i
+			return refusal
+		}
 	}
 	for _, st := range w.GateChanges {
 		if code, text := s.checkPartitionWritable(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -38,6 +39,7 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 	m.sockets = sockmem.NewLimiter(m.Governor, log)
 	go m.FollowCgroup(ctx, os.DirFS("/"), func(p memlimit.Plan) {
 		m.sockets.Refit()
+		m.headroom.Request()
 		m.logPlan(p)
 	})
 	return m
@@ -47,6 +49,7 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 func (m *memory) engineOptions(c *config.Config) engine.Options {
 	o := c.EngineOptions(m.log)
 	o.Memory = m.Pool
+	o.Headroom = m.headroom.Gate
 	o.MemoryTargetBytes = &m.ShardTargetBytes
 	return o
 }
@@ -93,5 +96,5 @@ func (m *memory) report() *admin.Memory {
 }
 
 func (m *memory) counters() []admin.Counter {
-	return append(metrics.Gateways(m.gateways), metrics.Memory(m.report())...)
+	return slices.Concat(metrics.Gateways(m.gateways), metrics.Memory(m.report()), metrics.Headroom(m.headroom.Gate))
 }

@@ -54,6 +54,7 @@ var brokerCodes = map[protocol.ErrorCode]pb.Code{
 	protocol.CodeRateLimited:          pb.Code_TOO_MANY_REQUESTS,
 	protocol.CodeStorageHighWatermark: pb.Code_TOO_MANY_REQUESTS,
 	protocol.CodeGroupMemberLimit:     pb.Code_TOO_MANY_REQUESTS,
+	protocol.CodeGroupAssignmentLimit: pb.Code_TOO_MANY_REQUESTS,
 	protocol.CodeTxLimit:              pb.Code_TOO_MANY_REQUESTS,
 	protocol.CodeTxUnknown:            pb.Code_INVALID_TRANSACTION_ID,
 	protocol.CodeUnknownPartition:     pb.Code_INVALID_TRANSACTION_ID, // nothing else names a partition

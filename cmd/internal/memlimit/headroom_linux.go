@@ -80,7 +80,7 @@ func (p Plan) headroom(stateBytes, offHeapBytes int64) headroom.Measurement {
 	}
 	// The rest of the heap is for garbage.
 	maxLive := (usable - offHeapBytes) / (headroomDivisor + 1) * headroomDivisor
-	return headroom.Measurement{LimitBytes: p.Limit, FreeBytes: maxLive - stateBytes}
+	return headroom.Measurement{LimitBytes: p.Limit, FreeBytes: maxLive - stateBytes, UsedBytes: stateBytes}
 }
 
 // residentOffHeapBytes returns the resident memory that Go's runtime does not manage: code and the shards' buffers.
