@@ -88,7 +88,7 @@ func (c *conn) serve() {
 	c.flushIngress()
 	c.pipeline.close()
 	c.releaseKeptMemory()
-	c.fetcher.incrementalFetch.abandon(&c.s.fetchSessions)
+	c.fetcher.close(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
 		c.s.warnRateLimited(logevent.KafkaBadRequest, "Kafka connection closed", c.remoteAttr(), slog.Any("error", err))
@@ -353,16 +353,23 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 	} else if r.unsupported {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/clients/kafka.md")
 	}
+	if needed := c.estimateMemory(req); needed > unchargedBytes {
+		if err := c.growRequestMemory(needed); err != nil {
+			return err
+		}
+		c.RefreshView() // the request may have waited
+	}
+	defer c.fetcher.release()
 	switch response, relayed, err := c.relayIfNeeded(h, frame); {
 	case err != nil:
 		return err
 	case relayed && len(response) == 0:
 		return c.rejectOverLimit(h, req)
 	case relayed:
-		return c.write(response)
+		c.chargeAsResponse(len(response))
+		return c.writeResponse(response)
 	}
 	c.awaitElection()
-	defer c.fetcher.release()
 	c.s.watchdog.startDeadline(&c.watchdogDeadline, c.View.Writable)
 	defer c.watchdogDeadline.stop()
 	resp := r.serve(c, req)
@@ -388,14 +395,22 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	buf := getBuffer(4096 + int(c.fetcher.reservedMemory.bytes/2)) // shareFetch reserves twice its records' size
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
+	if c.fetcher.reservedMemory.bytes == 0 { // otherwise shareFetch has charged it
+		c.chargeAsResponse(cap(*buf))
+	}
+	return c.writeResponse(*buf)
+}
+
+// writeResponse writes the current request's response. One that holds memory of Fetch responses has their time limits.
+func (c *conn) writeResponse(frame []byte) error {
 	if c.fetcher.reservedMemory.bytes == 0 {
-		return c.write(*buf)
+		return c.write(frame)
 	}
 	c.transfer.begin(c, sending, c.accounts[forFetch])
 	defer c.transfer.end()
 	_ = c.netConn.SetWriteDeadline(time.Time{})
-	c.socket.buffers.CountWrite(len(*buf))
-	_, err := c.netConn.Write(*buf)
+	c.socket.buffers.CountWrite(len(frame))
+	_, err := c.netConn.Write(frame)
 	return err
 }
 

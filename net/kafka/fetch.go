@@ -45,6 +45,10 @@ type fetcher struct {
 	referrals        followerReferrals
 	followerFetch    followerFetch
 	incrementalFetch incrementalFetch
+	plan             fetchPlan
+	// Both are in the budget for waiting. waitingMemory is for the current Fetch, once that has waited. notesMemory is
+	// for sentRanges, oversized and referrals.
+	waitingMemory, notesMemory reservation
 	// hasUsedSendfile is set once any response on this connection has had batches to send directly from segment files.
 	hasUsedSendfile atomic.Bool
 	responseBuilder
@@ -52,9 +56,7 @@ type fetcher struct {
 
 // responseBuilder collects the results of one Fetch response.
 type responseBuilder struct {
-	// partitionResults has the result of every partition that the Fetch considers. partitionFetches has the read state
-	// of those partitions that are actually read, in the same order.
-	partitionResults []*kmsg.FetchResponseTopicPartition
+	// partitionFetches has the read state of the partitions that are read.
 	partitionFetches []partitionFetch
 	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes
 	// of them. reservedMemory is their reservation in the memory budget.
@@ -70,9 +72,10 @@ type responseBuilder struct {
 
 // partitionFetch is the state of reading one partition for a Fetch.
 type partitionFetch struct {
-	result  *kmsg.FetchResponseTopicPartition
-	read    engine.Read // From is the next sequence wanted
-	batches *batchList  // nil until the partition has batches
+	partition *sessionPartition // nil in a read-ahead
+	result    *kmsg.FetchResponseTopicPartition
+	read      engine.Read // From is the next sequence wanted
+	batches   *batchList  // nil until the partition has batches
 	// firstSequence and maxBytes come from the request.
 	firstSequence uint64
 	maxBytes      int
@@ -118,7 +121,8 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		f.incrementalFetch.finish(c, resp)
 		return resp
 	}
-	c.planFetch(req, resp)
+	f.prepare(c, req)
+	f.plan.begin(c, req)
 	f.referrals.referToFollowers(c, req.Rack)
 	c.allowFileReads()
 	f.shrinkToAllowance(req.MaxBytes)
@@ -131,10 +135,10 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		f.requestMissingMemory(c)
 		ready := f.respondNow || f.batchBytes >= f.minBytes || (f.batchBytes > 0 && (stalled || f.isFull()))
 		// A grant of memory wakes the Fetch, so it need not poll for that.
-		if ready || !c.awaitRecords(deadline, stalled && !f.memoryRequest.isPending()) {
+		if ready || !c.awaitRecords(req, deadline, stalled && !f.memoryRequest.isPending()) {
 			break
 		}
-		f.incrementalFetch.planChangedPartitions(c, req)
+		f.plan.resume(c, req)
 		f.shrinkToAllowance(req.MaxBytes)
 	}
 	c.finishFileReads()
@@ -143,7 +147,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	if mayWait(req) {
 		f.watches.watchIdlePartitions(c, f.partitionFetches)
 	}
+	f.plan.finish(resp, f.partitionFetches)
 	f.incrementalFetch.finish(c, resp)
+	f.settleKeptMemory()
 	c.Session.ChargeConsume(f.batchBytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.batchBytes))
 	return resp
@@ -154,29 +160,15 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 // wait would miss that message.
 func mayWait(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 && req.MinBytes > 0 }
 
-// planFetch lists the partitions to read. Without a session, it also lays out the response.
-func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-	f := &c.fetcher
+// prepare sets f up for a request.
+func (f *fetcher) prepare(c *conn, req *kmsg.FetchRequest) {
 	if f.sentRanges == nil {
 		f.watches = watchSet{byPartition: map[partitionKey]*partitionWatch{}, wake: make(chan struct{}, 1)}
 		f.sentRanges, f.oversized = unverifiedSentRanges{}, oversizedBatches{}
+		waiting := c.accounts[forWaiting]
+		f.watches.memory.account, f.waitingMemory.account, f.notesMemory.account = waiting, waiting, waiting
 	}
 	f.minBytes, f.reservedMemory.account = int(req.MinBytes), c.accounts[forFetch]
-	if s := f.incrementalFetch.session; s != nil {
-		f.watches.prune(len(s.partitions))
-		f.incrementalFetch.planChangedPartitions(c, req)
-		return
-	}
-	f.watches.prune(countPartitions(req))
-	resp.Topics = make([]kmsg.FetchResponseTopic, len(req.Topics))
-	for i, asked := range req.Topics {
-		t, code := c.resolveFetchTopic(req.Version, topicRef{asked.Topic, asked.TopicID})
-		resp.Topics[i].Topic, resp.Topics[i].TopicID = asked.Topic, asked.TopicID
-		resp.Topics[i].Partitions = make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
-		for k := range asked.Partitions {
-			c.planPartition(req, t, code, fetchParamsOf(&asked.Partitions[k]), &resp.Topics[i].Partitions[k])
-		}
-	}
 }
 
 func countPartitions(req *kmsg.FetchRequest) (n int) {
@@ -184,36 +176,6 @@ func countPartitions(req *kmsg.FetchRequest) (n int) {
 		n += len(t.Partitions)
 	}
 	return n
-}
-
-// planPartition adds a partition to those that the Fetch reads, unless the partition has an error. t and code come from
-// resolveFetchTopic. The partition's result is written to out.
-func (c *conn) planPartition(
-	req *kmsg.FetchRequest, t *coord.Topic, code int16, p partitionFetchParams, out *kmsg.FetchResponseTopicPartition,
-) {
-	f := &c.fetcher
-	f.partitionResults = append(f.partitionResults, out)
-	out.Default()
-	out.Partition, out.HighWatermark, out.RecordBatches = p.partition, -1, []byte{}
-	out.ErrorCode = c.checkPartition(t, code, p.partition, p.leaderEpoch)
-	if out.ErrorCode == 0 && (p.offset < 0 || int64(p.lastFetchedEpoch) > int64(c.LeaderEpoch())) {
-		out.ErrorCode = api.ErrOffsetOutOfRange
-	}
-	if out.ErrorCode != 0 {
-		f.respondNow = true
-		return
-	}
-	part := partitionFetch{result: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
-	part.bytesLeft, part.lastFetchedEpoch = part.maxBytes, p.lastFetchedEpoch
-	part.read = engine.Read{
-		Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.pendingReads,
-	}
-	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.followerFetch.serving
-	if w := f.watches.armedWatchFor(&part); w != nil && mayWait(req) {
-		part.atEnd, part.watch = true, w
-		out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
-	}
-	f.partitionFetches = append(f.partitionFetches, part)
 }
 
 func (p *partitionFetch) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
@@ -478,23 +440,31 @@ func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bo
 
 // awaitRecords waits until a watch fires, memory is granted, or it is time to try again. If poll is set, it waits at
 // most fetchPollInterval. It returns true if the caller should read again, and false if it should respond.
-func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
+func (c *conn) awaitRecords(req *kmsg.FetchRequest, deadline time.Time, poll bool) bool {
 	f := &c.fetcher
 	wait := f.followerFetch.limitWait(c, time.Until(deadline))
 	if wait <= 0 {
 		return false
 	}
 	f.copyBorrowed()
-	mayWaitLong := c.chargeAsWaiting()
-	if !mayWaitLong || f.batchBytes > 0 {
-		wait = min(wait, crowdedFetchWait)
-	}
+	mayWaitLong := true
 	for i := range f.partitionFetches {
 		if p := &f.partitionFetches[i]; p.atEnd && p.bytesLeft > 0 {
-			wait = min(wait, f.watches.arm(c, p))
+			maxSleep, lacksMemory := f.watches.arm(c, p)
+			wait, mayWaitLong = min(wait, maxSleep), mayWaitLong && !lacksMemory
 		}
 	}
 	c.flushIngress()
+	f.plan.parkIdle(&f.responseBuilder)
+	// A Fetch that lacks watches stays out of the budget for waiting, where it would take the space of many watches.
+	mayWaitLong = mayWaitLong && c.chargeAsWaiting(waitingFetchBytes+len(req.Rack)+f.plan.bytes())
+	if !mayWaitLong {
+		c.accounts[forWaiting].Budget().Share().NoteShortage()
+		c.shrinkRequestMemory(f.plan.bytes())
+	}
+	if !mayWaitLong || f.batchBytes > 0 {
+		wait = min(wait, crowdedFetchWait)
+	}
 	if poll {
 		wait = min(wait, fetchPollInterval)
 	}
@@ -543,8 +513,7 @@ func (g *responseBuilder) release() {
 		g.shareFetchBuffer = nil
 	}
 	clear(g.partitionFetches)
-	clear(g.partitionResults)
 	g.reservedMemory.release()
-	g.partitionFetches, g.partitionResults = g.partitionFetches[:0], g.partitionResults[:0]
+	g.partitionFetches = shrinkFetchList(g.partitionFetches[:0])
 	g.batchBytes, g.missingBytes, g.respondNow, g.limitReached = 0, 0, false, false
 }

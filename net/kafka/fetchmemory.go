@@ -62,18 +62,26 @@ func (g *responseBuilder) reserveAtLeast(n int) bool {
 	return int64(n) <= g.reservedMemory.bytes || g.reservedMemory.resize(n)
 }
 
-// chargeAsWaiting moves the current request's charge to the budget for waiting, so that a crowd of waiting consumers
-// takes nothing that other requests need. It returns false if that budget is full.
-func (c *conn) chargeAsWaiting() bool {
-	held := reservation{account: c.accounts[forWaiting]}
-	if c.requestMemory.account == held.account {
-		return true
-	}
-	if !held.resize(c.requestBytes * waitingSizeFactor) {
-		held.account.Budget().Share().NoteShortage()
+// chargeAsWaiting replaces the current request's charge with n bytes of the budget for waiting, so that a crowd of
+// waiting consumers takes nothing that other requests need. It returns false if that budget is full.
+func (c *conn) chargeAsWaiting(n int) bool {
+	if !c.fetcher.waitingMemory.resize(n) {
 		return false
 	}
 	c.requestMemory.release()
-	c.requestMemory = held
 	return true
+}
+
+// settleKeptMemory is called at the end of a Fetch. It leaves the charge for what the connection keeps until the next.
+func (f *fetcher) settleKeptMemory() {
+	f.waitingMemory.release()
+	f.notesMemory.settle((len(f.sentRanges) + len(f.oversized) + len(f.referrals.byPartition)) * partitionNoteBytes)
+}
+
+// close releases what the connection has kept between its Fetch requests.
+func (f *fetcher) close(sessions *sessionCache) {
+	f.incrementalFetch.abandon(sessions)
+	f.watches.byPartition = nil // an armed watch keeps the connection reachable, through its account
+	f.watches.memory.release()
+	f.notesMemory.release()
 }

@@ -13,6 +13,9 @@ import (
 // Smaller ones are copied into the response's buffer.
 const minZeroCopyBytes = 16 << 10
 
+// encodedPartitionBytes is the most that a partition without records and tags takes in a Fetch response.
+const encodedPartitionBytes = 42
+
 // encodeFetch encodes a Fetch response as a list of pieces. It replaces kmsg's encoder, which would copy all batches.
 // Each piece is either a slice of *buf or a part of the larger batches. The batches come from parts, which are in the
 // same order as the partitions of resp.

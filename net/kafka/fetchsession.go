@@ -1,8 +1,8 @@
 package kafka
 
 import (
-	"cmp"
 	"slices"
+	"unique"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -24,28 +24,52 @@ type fetchSession struct {
 
 // requestedPartitionKey is how a request names a partition.
 type requestedPartitionKey struct {
-	topic topicRef
+	topic unique.Handle[topicRef]
 	index int32
 }
 
 // sessionPartition is one partition of a fetchSession.
 type sessionPartition struct {
-	topic           topicRef
+	topic           unique.Handle[topicRef]
 	fetchParams     partitionFetchParams
 	reportedOffsets logOffsets
 	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
 	readOrder uint64
-	// watch is set if the consumer has read the whole partition and knows its log offsets. Until the watch fires, there
-	// is nothing new to report.
+	// watch is set if the consumer has read the whole partition. Until the watch ends, it has the partition's offsets.
 	watch *partitionWatch
-	// inCurrentRequest is set while the current request reads the partition. removedByClient is set once a request has
-	// listed the partition in ForgottenTopics.
-	inCurrentRequest, removedByClient bool
+	// result is set while the partition is active in the current request; see fetchPlan.
+	result *kmsg.FetchResponseTopicPartition
+}
+
+// forgottenReadOrder marks a partition that a request has listed in ForgottenTopics. Other read orders begin at 1.
+const forgottenReadOrder = 0
+
+// initResult sets out to the result of a partition that has not been read.
+func (p *sessionPartition) initResult(out *kmsg.FetchResponseTopicPartition) {
+	*out = kmsg.FetchResponseTopicPartition{}
+	out.Default()
+	out.Partition, out.HighWatermark = p.fetchParams.partition, -1
 }
 
 // unreportedOffsets is the value of sessionPartition.reportedOffsets that forces a partition into the next response. No
 // successful result has these offsets.
 var unreportedOffsets = logOffsets{-1, -1, -1}
+
+// newTemporarySession returns a session for one request, which must repeat no partition. It cannot be updated.
+func newTemporarySession(req *kmsg.FetchRequest) *fetchSession {
+	all := make([]sessionPartition, countPartitions(req))
+	s := &fetchSession{partitions: make([]*sessionPartition, 0, len(all))}
+	for _, t := range req.Topics {
+		topic := unique.Make(topicRef{t.Topic, t.TopicID})
+		for i := range t.Partitions {
+			p := &all[len(s.partitions)]
+			p.topic, p.fetchParams, p.reportedOffsets = topic, fetchParamsOf(&t.Partitions[i]), unreportedOffsets
+			s.moveToBack(p)
+			s.partitions = append(s.partitions, p)
+		}
+	}
+	return s
+}
 
 // update adds, changes and then removes the partitions that a request names.
 func (s *fetchSession) update(req *kmsg.FetchRequest) {
@@ -53,28 +77,32 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) {
 		s.byRequestedKey = map[requestedPartitionKey]*sessionPartition{}
 	}
 	for _, t := range req.Topics {
+		topic := unique.Make(topicRef{t.Topic, t.TopicID})
 		for i := range t.Partitions {
-			s.setPosition(topicRef{t.Topic, t.TopicID}, fetchParamsOf(&t.Partitions[i]))
+			s.setPosition(topic, fetchParamsOf(&t.Partitions[i]))
 		}
 	}
 	if isFullFetch(req) {
 		return
 	}
 	for _, t := range req.ForgottenTopics {
+		topic := unique.Make(topicRef{t.Topic, t.TopicID})
 		for _, index := range t.Partitions {
-			name := requestedPartitionKey{topicRef{t.Topic, t.TopicID}, index}
+			name := requestedPartitionKey{topic, index}
 			if p := s.byRequestedKey[name]; p != nil {
-				p.removedByClient = true
+				p.readOrder = forgottenReadOrder
 				delete(s.byRequestedKey, name)
 			}
 		}
 	}
 	if len(s.partitions) > len(s.byRequestedKey) {
-		s.partitions = slices.DeleteFunc(s.partitions, func(p *sessionPartition) bool { return p.removedByClient })
+		s.partitions = slices.DeleteFunc(s.partitions, func(p *sessionPartition) bool {
+			return p.readOrder == forgottenReadOrder
+		})
 	}
 }
 
-func (s *fetchSession) setPosition(topic topicRef, asked partitionFetchParams) {
+func (s *fetchSession) setPosition(topic unique.Handle[topicRef], asked partitionFetchParams) {
 	name := requestedPartitionKey{topic, asked.partition}
 	p := s.byRequestedKey[name]
 	if p == nil {
@@ -98,16 +126,14 @@ func (s *fetchSession) dropWatches() {
 	}
 }
 
-// takeChangedPartitions returns, in read order, the partitions that may have changed and are not yet part of the
-// current request. It marks them as part of the current request.
-func (s *fetchSession) takeChangedPartitions() (due []*sessionPartition) {
+// unwatchedPartitions returns, in read order, the partitions that are not active and have no armed watch.
+func (s *fetchSession) unwatchedPartitions() (due []*sessionPartition) {
 	for _, p := range s.partitions {
-		if !p.inCurrentRequest && (p.watch == nil || !p.watch.armed.Load()) {
-			p.inCurrentRequest, p.watch = true, nil
+		if p.result == nil && !p.watch.isArmed() {
 			due = append(due, p)
 		}
 	}
-	slices.SortFunc(due, func(a, b *sessionPartition) int { return cmp.Compare(a.readOrder, b.readOrder) })
+	slices.SortFunc(due, byReadOrder)
 	return due
 }
 
@@ -115,7 +141,7 @@ func (s *fetchSession) takeChangedPartitions() (due []*sessionPartition) {
 // include it.
 func (s *fetchSession) recordOutcome(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
 	before := p.reportedOffsets
-	p.inCurrentRequest, p.reportedOffsets = false, offsetsIn(out)
+	p.result, p.reportedOffsets = nil, offsetsIn(out)
 	if out.ErrorCode != 0 {
 		p.reportedOffsets = unreportedOffsets // so that the consumer also learns when the error ends
 	}

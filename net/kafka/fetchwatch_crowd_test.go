@@ -21,6 +21,21 @@ func (b *testBroker) startWaiting(consumers, partitions int) (crowd []*testConn,
 	return crowd, req
 }
 
+// awaitParked waits until the given number of consumers wait for that many partitions each, and no request is running.
+func (b *testBroker) awaitParked(consumers, partitions int) {
+	await.Equal(b.t, "the partitions of the waiting consumers", consumers*partitions, func() (n int) {
+		if b.usage(forDecodedRequests).Used > 0 || b.usage(forSmallRequests).Used > 0 {
+			return 0
+		}
+		b.kafka.watches.mu.Lock()
+		defer b.kafka.watches.mu.Unlock()
+		for _, w := range b.kafka.watches.latest {
+			n += len(w.waiters)
+		}
+		return n
+	})
+}
+
 func TestFetch_WaitingConsumersTakeNothingFromOthers(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ consumers, partitions int }{
@@ -32,10 +47,7 @@ func TestFetch_WaitingConsumersTakeNothingFromOthers(t *testing.T) {
 			quiet.create("t", int32(c.partitions))
 			quiet.create("quiet", 1)
 			crowd, req := b.startWaiting(c.consumers, c.partitions)
-			waitingBytes := int64(c.consumers * (c.partitions*watchBytes + (len(b.dial().frame(req))-sizePrefixLen)*waitingSizeFactor))
-			await.True(t, "all are waiting", func() bool {
-				return b.usage(forWaiting).Used == waitingBytes && b.usage(forDecodedRequests).Used == 0
-			})
+			b.awaitParked(c.consumers, c.partitions)
 			quiet.expectQuietService()
 			if end := quiet.offset("t", -1); end.ErrorCode != 0 {
 				t.Errorf("ListOffsets got error %d", end.ErrorCode)
@@ -74,8 +86,8 @@ func TestFetch_AConsumerBeyondTheBudgetForWaitingPolls(t *testing.T) {
 
 func TestWaitingBudget_HoldsHalfAMillionPartitions(t *testing.T) {
 	const consumers, partitions = 250, 2000
-	req := fetchRequest("a-topic", make([]int64, partitions)...)
-	if need := consumers * (partitions*watchBytes + len(req.AppendTo(nil))*waitingSizeFactor); need > waitingBudget {
+	const unsharedBytes = parkedPartitionBytes + watchEntryBytes + watchBytes
+	if need := consumers * (waitingFetchBytes + partitions*unsharedBytes); need > waitingBudget {
 		t.Errorf("they need %d bytes, and the budget has %d", need, waitingBudget)
 	}
 }

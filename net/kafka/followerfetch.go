@@ -80,11 +80,11 @@ func (f *followerFetch) finish(c *conn) {
 		c.s.counters.followerBytes.Add(uint64(c.fetcher.batchBytes))
 		c.s.watchdog.extendDeadline(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
-	for _, out := range c.fetcher.partitionResults {
-		switch out.ErrorCode {
+	for _, p := range c.fetcher.plan.active {
+		switch p.result.ErrorCode {
 		case 0, api.ErrTopicAuthorizationFailed, api.ErrFencedLeaderEpoch: // the leader would say the same
 		default:
-			f.redirectToLeader(c, out)
+			f.redirectToLeader(c, p.result)
 		}
 	}
 }

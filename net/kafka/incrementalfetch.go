@@ -22,13 +22,10 @@ func isFullFetch(req *kmsg.FetchRequest) bool {
 	return req.SessionEpoch == openingEpoch || req.SessionEpoch == sessionlessEpoch
 }
 
-// incrementalFetch holds the state and logic that a Fetch needs in a fetch session. Partitions whose watch has not
-// fired are not read, and partitions without a change are left out of the response.
+// incrementalFetch takes a request's fetch session from the cache, and returns it afterwards.
 type incrementalFetch struct {
-	// session is nil unless the current request has one. The result for plannedPartitions[i] is the fetcher's
-	// partitionResults[i].
-	session           *cachedSession
-	plannedPartitions []*sessionPartition
+	// session is nil unless the current request has one.
+	session *cachedSession
 	// sessionID and nextEpoch are the values that the connection's next request has if it continues the latest session.
 	// conditions holds the fetchConditions of the latest Fetch in that session.
 	sessionID, nextEpoch int32
@@ -69,8 +66,8 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 		view: c.View, accessSession: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
 		followerState: c.fetcher.followerFetch, isolation: req.IsolationLevel,
 	}
-	// The session's watches are valid only if the previous Fetch on this connection was in the same session. A watch
-	// signals only its own connection, and another Fetch there may have armed it at a different position.
+	// A watch signals only the connections that have joined it, so the session's watches are kept only if its previous
+	// Fetch was on this connection.
 	if !continues || f.conditions != before || !mayWait(req) || len(referralTargets(c, req.Rack, caller.now)) > 0 {
 		f.session.dropWatches()
 	}
@@ -133,70 +130,23 @@ func (f *incrementalFetch) abandon(cache *sessionCache) {
 	}
 }
 
-// planChangedPartitions adds the session's partitions that may have changed to the partitions that the Fetch reads. It
-// is called at the start of the Fetch and after each wait.
-func (f *incrementalFetch) planChangedPartitions(c *conn, req *kmsg.FetchRequest) {
-	if f.session == nil {
-		return
-	}
-	var t *coord.Topic
-	var code int16
-	due := f.session.takeChangedPartitions()
-	outcomes := make([]kmsg.FetchResponseTopicPartition, len(due))
-	for i, p := range due {
-		if i == 0 || p.topic != due[i-1].topic {
-			t, code = f.resolveTopic(c, req, p.topic)
-		}
-		c.planPartition(req, t, code, p.fetchParams, &outcomes[i])
-	}
-	f.plannedPartitions = append(f.plannedPartitions, due...)
-}
-
-// resolveTopic finds a topic of the session, or returns the error code. An unknown topic id closes the session. A
+// resolveTopic finds a topic of the request, or returns the error code. An unknown topic id closes the session. A
 // client that tracks topics by name might never remove that id from the session, and its error would make every later
 // request respond without waiting.
 func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
 	t, code := c.resolveFetchTopic(req.Version, ref)
-	if code != 0 && f.session.usesTopicIDs && !isFullFetch(req) && c.s.topicNameCache.nameOfID(&c.Call, ref.id) == "" {
+	if code != 0 && !isFullFetch(req) && f.session.usesTopicIDs && c.s.topicNameCache.nameOfID(&c.Call, ref.id) == "" {
 		c.s.fetchSessions.close(f.session.user, f.session.id)
 	}
 	return t, code
 }
 
-// finish fills resp with the session's partitions that have something to report, and releases the session to the cache.
+// finish names the session in resp, and releases it to the cache.
 func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	if f.session == nil {
 		return
 	}
-	parts := c.fetcher.partitionFetches
-	// never grows: parts point into it
-	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.plannedPartitions))
-	for i, p := range f.plannedPartitions {
-		// a refused or redirected partition has no partitionFetch
-		out, part := c.fetcher.partitionResults[i], &partitionFetch{}
-		if len(parts) > 0 && parts[0].result == out {
-			part, parts = &parts[0], parts[1:]
-		}
-		if part.isIdle() {
-			p.watch = c.fetcher.watches.armedWatchFor(part)
-		}
-		if f.session.recordOutcome(p, out, part.hasRecords()) {
-			included = append(included, *out)
-			part.result = &included[len(included)-1]
-			t := ensureLastTopic(resp, p.topic)
-			t.Partitions = included[len(included)-len(t.Partitions)-1:]
-		}
-	}
 	resp.SessionID = f.session.id
 	c.s.fetchSessions.release(f.session)
-	f.session, f.plannedPartitions = nil, nil
-}
-
-// ensureLastTopic makes ref the last topic of resp, by appending it if necessary, and returns that entry. As in Kafka,
-// the partitions keep their order, so a topic may appear more than once.
-func ensureLastTopic(resp *kmsg.FetchResponse, ref topicRef) *kmsg.FetchResponseTopic {
-	if n := len(resp.Topics); n == 0 || ref != (topicRef{resp.Topics[n-1].Topic, resp.Topics[n-1].TopicID}) {
-		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: ref.name, TopicID: ref.id})
-	}
-	return &resp.Topics[len(resp.Topics)-1]
+	f.session = nil
 }

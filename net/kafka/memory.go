@@ -23,7 +23,8 @@ const (
 	hugeRequestBytes  = 2 << 20
 	hugeRequestBudget = 2 * maxProduceBytes
 	// decodedRequestBudget is for requests other than Produce that are larger than maxSmallRequestBytes. Each reserves
-	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding.
+	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding. The
+	// budget is also for smaller requests that concern many partitions; see growRequestMemory.
 	decodedRequestBudget = 256 << 20
 	decodedSizeFactor    = 64
 	// loginBudget is for requests above maxSmallRequestBytes that arrive before login. When it is exhausted, they are
@@ -35,12 +36,26 @@ const (
 	// readAheadBudget is separate, so that speculative reads take no memory from actual requests.
 	readAheadBudget = 64 << 20
 
-	// A Fetch that waits is charged waitingSizeFactor times the size of its request, and watchBytes for each watch.
-	// That is at most 1,560 bytes per partition, so the budget holds over 500,000 of them.
-	waitingBudget     = 768 << 20
-	waitingReserve    = 32 << 20
-	waitingSizeFactor = 24
-	watchBytes        = 768
+	// waitingBudget is for Fetch requests that wait, and for what consumers keep between requests.
+	waitingBudget  = 768 << 20
+	waitingReserve = 32 << 20
+)
+
+// What a Fetch is charged apart from its records, in bytes. TestFetch_MemoryOfAWaitingConsumer compares the charges of
+// a waiting one with the heap.
+const (
+	waitingFetchBytes = 1024
+	// These are for a partition of a fetchPlan, and of the response. An active one includes its read in the engine.
+	activePartitionBytes   = 768
+	parkedPartitionBytes   = 88
+	reportedPartitionBytes = 144
+	sessionSlotBytes       = 136
+	// watchBytes is for a watch, with its state in the engine. Each connection that joins it adds the other two.
+	watchBytes      = 512
+	watchEntryBytes = 48
+	waiterBytes     = 8
+	// partitionNoteBytes is for an entry in one of the connection's other maps of partitions.
+	partitionNoteBytes = 80
 )
 
 // budgetKind identifies one of the listener's budgets.
@@ -83,6 +98,11 @@ func newMemoryBudgets(pool *budget.Pool) *memoryBudgets {
 		decompression: newDecompressionSlots(pool),
 	}
 }
+
+// holderName names the owner of an account that belongs to no connection.
+type holderName string
+
+func (n holderName) String() string { return string(n) }
 
 // connAccounts are a connection's accounts in the listener's budgets.
 type connAccounts [budgetKindCount]*budget.Account

@@ -122,7 +122,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		})
 	}
 	resp.Brokers = append(resp.Brokers, where.layout.SecondaryBrokers()...)
-	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
+	if asksForAllTopics(req) {
 		for _, t := range c.visibleTopics() {
 			resp.Topics = append(resp.Topics, c.describeTopic(t, where))
 		}
@@ -138,6 +138,10 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		}
 	}
 	return resp
+}
+
+func asksForAllTopics(req *kmsg.MetadataRequest) bool {
+	return req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
 }
 
 // describeRequestedTopics describes the topics that a Metadata request lists. It creates the missing ones if both the

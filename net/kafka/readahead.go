@@ -18,6 +18,8 @@ type readAhead struct {
 	engine         *engine.Engine
 	byPartition    map[partitionKey]prefetchedBatches
 	reservedMemory reservation
+	// partitionCount is how many partitions the latest read-ahead had.
+	partitionCount int
 }
 
 // prefetchedBatches holds one partition's batches that were read ahead. The field from is the sequence at which the
@@ -33,8 +35,14 @@ type prefetchedBatches struct {
 // respondToFetch writes a Fetch response. While it is being written, respondToFetch reads ahead for the next Fetch if
 // it can predict that request.
 func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
-	buf := getBuffer(4096)
+	partitions := 0
+	for _, t := range resp.Topics {
+		partitions += len(t.Partitions)
+	}
+	buf := getBuffer(max(4096, partitions*encodedPartitionBytes))
 	defer putBuffer(buf)
+	c.chargeAsResponse(cap(*buf) + partitions*reportedPartitionBytes +
+		len(c.fetcher.partitionFetches)*activePartitionBytes)
 	c.transfer.begin(c, sending, c.accounts[forFetch])
 	defer c.transfer.end()
 	current, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
@@ -93,8 +101,9 @@ func (c *conn) readAhead() {
 	f := &c.fetcher
 	c.readAvailable() // errors are ignored: the next Fetch runs into them again
 	a := &c.prefetched
+	a.partitionCount = len(f.partitionFetches)
 	if a.byPartition == nil {
-		a.byPartition = map[partitionKey]prefetchedBatches{}
+		a.byPartition = make(map[partitionKey]prefetchedBatches, a.partitionCount)
 	}
 	for i := range f.partitionFetches {
 		if p := &f.partitionFetches[i]; p.hasRecords() {
@@ -148,6 +157,9 @@ func (a *readAhead) discard() {
 		run.batches.release()
 	}
 	clear(a.byPartition)
+	if a.partitionCount > keptFetchListLen { // a cleared map keeps its memory
+		a.byPartition = nil
+	}
 	a.reservedMemory.release()
 	a.engine = nil
 }

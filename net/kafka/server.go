@@ -54,6 +54,7 @@ type Server struct {
 
 	transactionQueues api.TxnRequestQueues
 	fetchSessions     sessionCache
+	watches           *watchTable
 
 	topicNameCache topicNameCache
 	counters       counters
@@ -81,6 +82,8 @@ func Listen(o Options) (*Server, error) {
 	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	s.watches = newWatchTable(s.memory.budgets[forWaiting])
+	s.fetchSessions.memory.account = s.memory.budgets[forWaiting].Open(holderName("fetch sessions"))
 	s.handshakes = o.Handshakes.NewQueue()
 	s.racks = newRackDirectory(&o)
 	s.sendfileEnabled.Store(o.Sendfile || o.VerifiedSendfile)
@@ -137,6 +140,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		s.goroutines.Wait()
+		s.fetchSessions.closeAll()
 		close(done)
 	}()
 	select {

@@ -12,7 +12,7 @@ import (
 
 const (
 	// sessionCacheSlots is the capacity of a listener's session cache. Each partition of a session takes one slot,
-	// which stands for less than 1 KiB of memory. Each session takes another sessionOverheadSlots slots for itself.
+	// which stands for sessionSlotBytes of memory. Each session takes another sessionOverheadSlots slots for itself.
 	sessionCacheSlots    = 1 << 17
 	sessionOverheadSlots = 16
 	// maxSessionPartitions bounds the partitions of one session. It is about as many as one request can name.
@@ -32,6 +32,8 @@ type sessionCache struct {
 	// usedSlotCount is the sum of slotsByUser.
 	usedSlotCount int
 	stats         FetchSessionStats
+	// memory is charged for the used slots, if it has an account. The slots are the limit, so it may overdraw.
+	memory reservation
 }
 
 // cachedSession is a fetchSession with its entry in the cache.
@@ -158,7 +160,7 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 		return false
 	}
 	s.slotCount += more
-	c.usedSlotCount += more
+	c.addUsedSlots(more)
 	c.slotsByUser[s.user] += more
 	return true
 }
@@ -195,10 +197,26 @@ func (c *sessionCache) remove(s *cachedSession) {
 	delete(c.byID, s.id)
 	c.lru.Remove(s.lruElement)
 	s.lruElement = nil
-	c.usedSlotCount -= s.slotCount
+	c.addUsedSlots(-s.slotCount)
 	c.slotsByUser[s.user] -= s.slotCount
 	if c.slotsByUser[s.user] == 0 {
 		delete(c.slotsByUser, s.user)
+	}
+}
+
+func (c *sessionCache) addUsedSlots(n int) {
+	c.usedSlotCount += n
+	if c.memory.account != nil {
+		c.memory.settle(c.usedSlotCount * sessionSlotBytes)
+	}
+}
+
+// closeAll removes every session.
+func (c *sessionCache) closeAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.byID {
+		c.remove(s)
 	}
 }
 

@@ -40,7 +40,8 @@ func TestFetcher_WaitingFetchesLeaveRoomForReadsAndQuietConnections(t *testing.T
 }
 
 func TestWaitingFetchBytes_CoversAFetch(t *testing.T) {
-	if size := unsafe.Sizeof(fetch{}); size > waitingFetchBytes-128 { // the rest is for its entries in maps and queues
+	// The rest is for its entries in maps and queues.
+	if size := unsafe.Sizeof(readingFetch{}); size > waitingFetchBytes-128 {
 		t.Errorf("a fetch has %d bytes", size)
 	}
 }

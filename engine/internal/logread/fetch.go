@@ -103,8 +103,8 @@ type fetch struct {
 	fetchVisibility
 	sink               Sink
 	requestID          uint64
-	requestedFrom      wal.Sequence // the sequence that was requested, or 0 for a fetch by time
-	iter               Iterator
+	requestedFrom      wal.Sequence    // the sequence that was requested, or 0 for a fetch by time
+	iter               *Iterator       // nil for a watch
 	readRequest        wal.ReadRequest // the current position and size limit, also for reads from memory
 	pendingFile        *wal.FileRange  // a file range that waits for the FileBudget before it is sent
 	knownBounds        *Bounds         // the bounds that the reader last saw; nil unless it is a watch
@@ -123,6 +123,28 @@ type fetch struct {
 	prev, next     *fetch        // in the partition's fetchList
 }
 
+// readingFetch is a fetch and its iterator, in one allocation.
+type readingFetch struct {
+	fetch    fetch
+	iterator Iterator
+}
+
+// newFetch allocates a fetch for sink. A watch reads nothing, and saves about half the memory by having no iterator.
+func (x *Fetcher) newFetch(sink Sink, p *Partition, opts Options) *fetch {
+	if w, ok := sink.(Watcher); ok && w.Watches() != nil {
+		return &fetch{knownBounds: w.Watches()}
+	}
+	r := &readingFetch{iterator: x.Store.Iterator(p, opts)}
+	r.fetch.iter = &r.iterator
+	return &r.fetch
+}
+
+func (f *fetch) closeIterator() {
+	if f.iter != nil {
+		f.iter.Close()
+	}
+}
+
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
 func (f *fetch) Moved(place int)      { f.heapPosition = place }
 
@@ -135,7 +157,8 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
-	f := &fetch{fetchVisibility: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
+	f := x.newFetch(sink, p, opts)
+	f.fetchVisibility, f.sink, f.requestID, f.deadline = v, sink, req, deadline
 	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	if limiter, ok := sink.(outputLimiter); ok {
 		f.readRequest.MaxBytes = limiter.ShrinkOutput(f.readRequest.MaxBytes)
@@ -147,9 +170,6 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		f.readRequest.ByTime, f.readRequest.TimeMs = true, m.Position
 	case protocol.FetchFromEnd:
 		f.readRequest.From = f.lastReadableSeq() + 1
-	}
-	if w, ok := sink.(Watcher); ok {
-		f.knownBounds = w.Watches()
 	}
 	if v, ok := sink.(fileVerifier); ok {
 		f.readRequest.Verifiable = v.VerifiesFiles()
@@ -278,7 +298,7 @@ func (x *Fetcher) serve(f *fetch) {
 
 func (x *Fetcher) sleepUntil(f *fetch, until time.Duration) {
 	x.unblock(f)
-	f.iter.Close()
+	f.closeIterator()
 	f.wakeAt = until
 	x.waitingFetches.Push(f)
 }
@@ -295,7 +315,7 @@ func (x *Fetcher) block(f *fetch) {
 		f.placeInBlocked = f.conn.blocked.PushBack(f)
 		x.blockedCount.Add(1)
 	}
-	f.iter.Close()
+	f.closeIterator()
 	x.waitingFetches.Push(f)
 }
 
@@ -491,7 +511,7 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) close(f *fetch) {
-	f.iter.Close()
+	f.closeIterator()
 	if f.pendingFile != nil {
 		f.pendingFile.Release()
 	}
