@@ -109,6 +109,7 @@ func (c *conn) writeFinishedResponses() {
 	// Building a response may read the log, and so may hang. The request is popped only afterwards, so that the
 	// watchdog still sees it.
 	for r := p.oldest(); r != nil && r.finished.Load(); r = p.pop() {
+		r.batchMemory.release()
 		if n++; p.timedOut {
 			continue
 		}

@@ -47,6 +47,8 @@ type pendingProduce struct {
 
 	frame          *[]byte
 	reservedMemory reservation
+	// batchMemory is for the field batches, which is kept until the response is built.
+	batchMemory reservation
 	// unfinishedBatchCount counts the batches that the engine has not finished, plus one until all batches are
 	// submitted.
 	unfinishedBatchCount atomic.Int32
@@ -86,12 +88,12 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	c.pipeline.push(r)
 	r.unfinishedBatchCount.Store(1)
 	defer r.Appended(nil)
-	r.reservedMemory, err = c.reserveMemory(size, produceBudgetFor(size), bufferCapacity(size))
+	r.reservedMemory, err = c.reserveMemory(size, produceBudgetFor(size), frameCapacity(size))
 	if err != nil {
 		return err
 	}
-	r.frame = getBuffer(size)
-	frame := (*r.frame)[:size]
+	r.frame = getFrame(size)
+	frame := *r.frame
 	if err := c.readFrame(frame, r.reservedMemory); err != nil {
 		return err
 	}
@@ -99,6 +101,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 		r.acks, r.batches = 0, nil
 		return err
 	}
+	r.chargeBatches()
 	for wait := c.Session.AdmitPublish(size); wait > 0; wait = c.Session.AdmitPublish(size) {
 		if err := c.pauseReading(min(wait, time.Second)); err != nil {
 			r.acks, r.batches = 0, nil
@@ -112,6 +115,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	r.submit()
 	for i := range r.batches {
 		if r.batches[i].errorCode != 0 {
+			r.batches[i].records = nil // it would keep the frame after its memory is released
 			c.pipeline.hadRefusal.Store(true)
 		}
 	}
@@ -317,7 +321,7 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 	// Release the memory now, because the client may be slow to read the response.
 	r.reservedMemory.release()
 	if r.frame != nil {
-		putBuffer(r.frame)
+		putFrame(r.frame)
 		r.frame = nil
 	}
 	r.finished.Store(true)
