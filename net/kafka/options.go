@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
@@ -92,6 +93,8 @@ type Options struct {
 	Memory *budget.Pool
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
+	// Headroom admits new offsets, group members and transactional ids. If it is nil, only their fixed limits apply.
+	Headroom *headroom.Gate
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 

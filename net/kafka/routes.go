@@ -77,7 +77,7 @@ func (s *Server) addRoutes() {
 	addRoute(s, 0, 2, (*conn).electLeaders)
 	s.mountRoutes(s.groupCoordinator.Routes())
 	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groupCoordinator.ConsumerProtocolRoutes())
-	s.mountRoutes(transactions.Routes(s.groupCoordinator))
+	s.mountRoutes(transactions.Routes(s.groupCoordinator, s.opts.Headroom))
 	s.mountRoutes(unsupportedRoutes)
 }
 

@@ -92,7 +92,7 @@ func Listen(o Options) (*Server, error) {
 	s.electionGate = electionGate{
 		listenerContext: s.ctx, broker: o.Broker, cluster: o.Cluster, maxWait: maxElectionWait,
 	}
-	s.groupCoordinator = groups.New(o.Broker.View, o.Logger)
+	s.groupCoordinator = groups.New(o.Broker.View, o.Headroom, o.Logger)
 	s.roleCache.joinFile.open(o.DataDir)
 	view := s.refreshRole // the link polls it
 	s.homeLink = homelink.New(homelink.Options{

@@ -34,6 +34,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 		Queues:       sharequeue.New(b.dialForShareGroup, b.source.memory.gateways),
 		Memory:       b.source.memory.Pool,
 		Sockets:      b.source.memory.sockets,
+		Headroom:     b.source.memory.headroom.Gate,
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	o.DialMember = memberDialer{secure, b.homeTokens}.dial

@@ -106,7 +106,8 @@ func (g *consumerGroup) stopTimer() {
 
 // recordFits reports whether the memory budget allows replacing a group's record with next.
 func (k *catalog) recordFits(group string, next groupRecord) bool {
-	return k.budget.Fits(next.size(group) - k.groupRecords[group].size(group))
+	growth := next.size(group) - k.groupRecords[group].size(group)
+	return k.budget.Fits(growth) && k.term.admission.checkRecord(k.term, group, growth) == nil
 }
 
 // putRecord replaces a group's record. It queues the group's row, followed by the given rows of its members.

@@ -110,7 +110,11 @@ func (t *leaderTerm) commitOffsets(group string, from committer, commits map[par
 		}
 		var protocolType string
 		protocolType, refused = t.admitCommit(o, group, from, commits)
-		if refused == 0 && o.commitsFit(group, commits) {
+		growth := o.growthBy(group, commits)
+		if refused == 0 && t.admission.checkOffsets(t, group, growth) != nil {
+			refused = codeInvalidCommitOffsetSize
+		}
+		if refused == 0 && o.canGrowBy(growth) {
 			retry = t.stagedOffsetAccess.overrideStaged(o, group, commits, nil)
 		}
 		if refused != 0 || retry != nil || o.commit(group, protocolType, commits) {

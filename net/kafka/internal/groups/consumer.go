@@ -201,6 +201,11 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *leaderTerm, group str
 func (k *catalog) heartbeat(
 	group string, h *reconcile.Heartbeat, topics reconcile.TopicSource,
 ) (reply reconcile.Reply, f failure) {
+	if h.Epoch == reconcile.JoinEpoch {
+		if err := k.term.admission.checkMember(k.term, group, 0); err != nil {
+			return reply, newFailure(int16(reconcile.GroupFull), "%v", err)
+		}
+	}
 	isNew, classic := k.consumerGroups[group] == nil, k.term.classicGroups[group]
 	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.convertedInto != k
 	var adopted []*reconcile.Member

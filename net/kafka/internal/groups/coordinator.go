@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -55,6 +56,7 @@ type Coordinator struct {
 
 	shareCoordinator ShareCoordinator // nil if share groups are not served
 	patterns         patternCache
+	admission        admission
 
 	lookUpRemoteExtent RemoteExtentFunc
 
@@ -74,9 +76,9 @@ type leadership struct {
 	epoch  uint32
 }
 
-// New returns a running coordinator. view reports the node's current role.
-func New(view func() engine.View, log *slog.Logger) *Coordinator {
-	co := &Coordinator{view: view, log: log, stop: make(chan struct{})}
+// New returns a running coordinator. view reports the node's current role. gate may be nil.
+func New(view func() engine.View, gate *headroom.Gate, log *slog.Logger) *Coordinator {
+	co := &Coordinator{view: view, admission: newAdmission(gate), log: log, stop: make(chan struct{})}
 	co.runPeriodically(leadershipCheckInterval, co.watchTerm)
 	co.runPeriodically(cleanupInterval, func() {
 		if t := co.refreshTerm(); t != nil {
@@ -140,7 +142,10 @@ func (co *Coordinator) watchTerm() {
 	if t := co.refreshTerm(); t != nil {
 		t.mu.Lock()
 		found = t.corruption()
+		co.admission.report(t)
 		t.mu.Unlock()
+	} else {
+		co.admission.report(nil)
 	}
 	co.corruption.Store(found)
 	co.Pulse.Beat()
@@ -162,6 +167,7 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 		co.leadership, co.term = now, nil
 		if now.engine != nil {
 			t := newTerm(now.engine, co.log)
+			t.admission = co.admission
 			t.mu.Pulse = &co.Pulse
 			t.stagedOffsetAccess = now.engine.KafkaTransactions
 			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,

@@ -63,7 +63,8 @@ func (co *Coordinator) fetchGroupOffsets(
 			if code != 0 {
 				return
 			}
-			if stored = maps.Clone(o.offsetsOf(req.Group)); requireStable {
+			stored = copyRequestedOffsets(c, req.Topics, o.offsetsOf(req.Group))
+			if requireStable {
 				staged, code = stagedOffsetKeys(c, req.Group)
 			}
 		})
@@ -101,6 +102,27 @@ func (co *Coordinator) fetchGroupOffsets(
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
+}
+
+// copyRequestedOffsets returns a group's offsets in the given partitions, or all of them if topics is nil. After a
+// rebalance all members ask at once, each for a small part.
+func copyRequestedOffsets(
+	c *api.Call, topics []kmsg.OffsetFetchRequestGroupTopic, all map[partition]committedOffset,
+) map[partition]committedOffset {
+	if topics == nil {
+		return maps.Clone(all)
+	}
+	requested := map[partition]committedOffset{}
+	for _, rt := range topics {
+		topic, missing := c.Topic(rt.Topic)
+		for _, index := range rt.Partitions {
+			p, code := locatePartition(topic, missing, index)
+			if offset, ok := all[p]; ok && code == 0 {
+				requested[p] = offset
+			}
+		}
+	}
+	return requested
 }
 
 // visiblePartitions lists, in order, the partitions with offsets that the caller may see.

@@ -87,7 +87,9 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	if (req.ProtocolType != "" && !validName(req.ProtocolType)) || slices.ContainsFunc(req.Protocols, invalid) {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
+	metadataBytes := 0
 	for _, p := range req.Protocols {
+		metadataBytes += len(p.Metadata)
 		j.Protocols = append(j.Protocols, membership.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	if req.ProtocolType == consumerProtocolType {
@@ -104,7 +106,9 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	}
 	var mixed *membership.Reply
 	failed := t.withResolvedGroup(req.Group, refreshingTopicsFunc(c), func(k *catalog, topics reconcile.TopicSource) {
-		if g := k.mixedGroupFor(req.Group, topics); g != nil {
+		if j.MemberID == "" && t.admission.checkMember(t, req.Group, metadataBytes) != nil {
+			code = int16(membership.GroupFull)
+		} else if g := k.mixedGroupFor(req.Group, topics); g != nil {
 			mixed = new(g.join(j))
 		} else {
 			code = t.prepareClassicJoin(req.Group, &j)

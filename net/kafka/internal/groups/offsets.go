@@ -128,10 +128,7 @@ func (o *offsetStore) topicNamesOf(group string, index topicIndex) []string {
 // commit stores all the offsets in commits. If they would exceed maxTotalOffsetBytes, it stores none and returns false.
 // An empty protocolType leaves the group's stored protocol type unchanged.
 func (o *offsetStore) commit(group, protocolType string, commits map[partition]committedOffset) bool {
-	growth := 0
-	for p, c := range commits {
-		growth += o.addedBytes(group, p, c)
-	}
+	growth := o.growthBy(group, commits)
 	// Check the space for a new group's own row only if there are no offsets to store. Otherwise commits without
 	// offsets could grow the table without limit. ensureGroup adds that row's size to usedBytes.
 	neededBytes := growth

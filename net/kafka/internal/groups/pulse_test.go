@@ -13,7 +13,7 @@ import (
 func TestCoordinator_HasAPulseUnlessItsLockIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		views := make(chan struct{}) // view is called under the coordinator's lock
-		co := New(func() engine.View { <-views; return engine.View{} }, slog.New(slog.DiscardHandler))
+		co := New(func() engine.View { <-views; return engine.View{} }, nil, slog.New(slog.DiscardHandler))
 		defer co.Close()
 		var watcher loopwatch.Watcher
 		loops := []loopwatch.Loop{{Name: "groups", Pulse: &co.Pulse}}

@@ -35,6 +35,7 @@ type leaderTerm struct {
 	memberStore        *memberStore
 	catalogStore       catalogStore
 	stagedOffsetAccess stagedOffsetAccess
+	admission          admission
 	// ctx is cancelled, under mu, when this node's leadership ends.
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -105,7 +105,9 @@ func admitTxnOffsets(
 	}
 	// The transaction's commit cannot be refused later, so the size limit is checked now. The table may therefore
 	// exceed the limit by the size of the staged offsets.
-	if !o.commitsFit(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
+	growth := o.growthBy(req.Group, commits)
+	if !o.canGrowBy(growth) || t.admission.checkOffsets(t, req.Group, growth) != nil ||
+		!o.commit(req.Group, protocolType, nil) {
 		return codeInvalidCommitOffsetSize
 	}
 	return 0
@@ -126,14 +128,17 @@ func checkTxnCommitter(
 	return membership.OK
 }
 
-// commitsFit reports whether the offsets would stay within maxTotalOffsetBytes after commits. Commits that add no bytes
-// always fit.
-func (o *offsetStore) commitsFit(group string, commits map[partition]committedOffset) bool {
-	growth := 0
+// canGrowBy reports whether the offsets would stay within maxTotalOffsetBytes. Commits that add no bytes always fit.
+func (o *offsetStore) canGrowBy(growth int) bool {
+	return growth <= 0 || o.usedBytes+growth <= maxTotalOffsetBytes
+}
+
+// growthBy returns by how much commits would change the size of the offsets.
+func (o *offsetStore) growthBy(group string, commits map[partition]committedOffset) (growth int) {
 	for p, next := range commits {
 		growth += o.addedBytes(group, p, next)
 	}
-	return growth <= 0 || o.usedBytes+growth <= maxTotalOffsetBytes
+	return growth
 }
 
 // addedBytes returns by how much storing next would change the size of the offsets.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
@@ -32,9 +33,13 @@ const firstEndTxnRaisingEpoch = 5
 
 // Routes returns the handlers of the transaction requests. The advertised versions do not depend on the feature level,
 // because a client that learns of transaction.version 2 on a new connection uses it on its older connections too.
-func Routes(offsets *groups.Coordinator) []api.Route {
+func Routes(offsets *groups.Coordinator, gate *headroom.Gate) []api.Route {
+	memory := gate.Open("reuse transactional ids")
 	return []api.Route{
-		api.NewRoute(0, 5, initProducerID), api.NewRoute(0, 3, addPartitions), api.NewRoute(0, 4, addOffsets),
+		api.NewRoute(0, 5, func(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response {
+			return initProducerID(c, req, memory)
+		}),
+		api.NewRoute(0, 3, addPartitions), api.NewRoute(0, 4, addOffsets),
 		api.NewRoute(0, 5, offsets.TxnOffsetCommit),
 		api.NewRoute(0, firstEndTxnRaisingEpoch, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
 			return endTxn(c, req, offsets)
@@ -62,7 +67,7 @@ func fencedCodeForVersion(code, version, since int16) int16 {
 
 // initProducerID serves InitProducerId. Without a transactional id it stores nothing and returns a random producer id.
 // Such a producer gets a new id even if it asks only for a new epoch, as it would from Kafka.
-func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response {
+func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest, memory *headroom.Account) kmsg.Response {
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	if req.TransactionalID == nil || *req.TransactionalID == "" {
 		resp.ProducerID = rand.Int64()
@@ -77,6 +82,10 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 	}
 	if code == 0 {
 		code = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+			if !admitID(memory, m, caller.ID) {
+				done(kafkatxn.OverLimit)
+				return
+			}
 			m.Init(caller, timeout, rand.Int64(), func(p kafkatxn.Producer, code kafkatxn.Code) {
 				given = p
 				done(code)
