@@ -20,13 +20,14 @@ func liveHeapBytes() int64 {
 
 // Version 0.7.0 took over 1,470 bytes per partition in each case. The test measures the heap, so it is not parallel.
 func TestFetch_MemoryOfAWaitingConsumer(t *testing.T) {
-	const partitions = 2000
+	const partitions = 3000
 	b := &testBroker{t: t, dir: t.TempDir()}
 	b.start()
 	t.Cleanup(b.stop)
 	admin := b.dial()
 	admin.create("t", partitions)
 	admin.fetch(fetchRequest("t", make([]int64, partitions)...))
+	admin.offset("t", latestOffsetQuery) // it is served once the Fetch has released its memory
 	waiting := 0
 	for _, c := range []struct {
 		name                string
@@ -52,7 +53,7 @@ func TestFetch_MemoryOfAWaitingConsumer(t *testing.T) {
 			heap := (liveHeapBytes() - heapBefore) / (c.consumers * partitions)
 			charged := (b.usage(forWaiting).Used - chargedBefore) / (c.consumers * partitions)
 			if max(heap, charged) > c.maxBytes || heap > charged*5/4 {
-				return fmt.Errorf("a partition takes %d bytes and is charged %d; the limit is %d", heap, charged, c.maxBytes)
+				return fmt.Errorf("%d bytes per partition, %d charged; want at most %d", heap, charged, c.maxBytes)
 			}
 			t.Logf("%s: a partition takes %d bytes and is charged %d", c.name, heap, charged)
 			return nil

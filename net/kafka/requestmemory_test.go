@@ -32,7 +32,9 @@ func TestMemory_SmallRequestsForManyPartitionsWaitForTheirMemory(t *testing.T) {
 	} {
 		c, release := b.dial(), b.exhaust(forDecodedRequests)
 		c.send(req)
-		await.True(t, kmsg.NameForKey(req.Key())+" waits", func() bool { return b.usage(forDecodedRequests).Waiting == 1 })
+		await.True(t, kmsg.NameForKey(req.Key())+" waits", func() bool {
+			return b.usage(forDecodedRequests).Waiting == 1
+		})
 		quiet.expect(metadataRequest("quiet"))
 		quiet.expectQuietService()
 		release()
