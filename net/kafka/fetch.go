@@ -25,6 +25,8 @@ const (
 	// maxEmptyReads bounds the consecutive reads of one partition that return only aborted or compacted messages,
 	// within one request.
 	maxEmptyReads = 64
+	// minProbedPartitions is the number of unread partitions from which skipIdlePartitions is worth its round trip.
+	minProbedPartitions = 16
 	// readCommitted is the isolation level that hides open and aborted transactions.
 	readCommitted = 1
 )
@@ -187,16 +189,40 @@ func (p *partitionFetch) isIdle() bool {
 
 func (p *partitionFetch) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
 
-// fillUnreadOffsets fills in the high watermark and the other log offsets of the partitions that were not read, so that
-// the consumer can compute its lag.
-func (c *conn) fillUnreadOffsets() {
-	f := &c.fetcher
-	var unread []*partitionFetch
-	for i := range f.partitionFetches {
-		if p := &f.partitionFetches[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
+// unreadPartitions returns the partitions that have neither offsets nor an error yet.
+func (g *responseBuilder) unreadPartitions() (unread []*partitionFetch) {
+	for i := range g.partitionFetches {
+		if p := &g.partitionFetches[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
 			unread = append(unread, p)
 		}
 	}
+	return unread
+}
+
+// skipIdlePartitions finds, in one round trip, the unread partitions that have nothing to read. It reports whether
+// there were any. An ordinary read needs memory for its records, so in a crowd each partition would take its own turn.
+func (c *conn) skipIdlePartitions() (found bool) {
+	unread := c.fetcher.unreadPartitions()
+	if len(unread) < minProbedPartitions {
+		return false
+	}
+	c.readLogOffsets(unread)
+	for _, p := range unread {
+		r := &p.read
+		r.From = p.firstSequence
+		if r.Code == 0 { // an ordinary read reports any error
+			p.setResultOffsets()
+			p.atEnd = r.From == r.Result.Last+1 && r.Result.Oldest <= r.From
+			found = found || p.atEnd
+		}
+	}
+	return found
+}
+
+// fillUnreadOffsets fills in the high watermark and the other log offsets of the partitions that were not read, so that
+// the consumer can compute its lag.
+func (c *conn) fillUnreadOffsets() {
+	unread := c.fetcher.unreadPartitions()
 	c.readLogOffsets(unread)
 	for _, p := range unread {
 		p.result.ErrorCode = readErrorCode(p.read.Code)
@@ -253,13 +279,20 @@ func (c *conn) readAvailable() bool {
 			break
 		}
 		if !f.reserveAtLeast(f.maxBytes - left) {
+			if c.skipIdlePartitions() {
+				continue
+			}
 			if f.batchBytes == 0 {
 				f.missingBytes = min(f.maxBytes-left, maxLightConnBytes) // enough to read the first batch
 			}
 			return false
 		}
+		before := f.batchBytes
 		if !c.readPartitions(parts) || f.missingBytes > 0 {
 			return false
+		}
+		if f.batchBytes == before && len(parts) < minProbedPartitions {
+			c.skipIdlePartitions()
 		}
 	}
 	return true

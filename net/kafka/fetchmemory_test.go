@@ -116,3 +116,28 @@ func TestFetch_PartitionsThatWakeInAnyOrderKeepTheRequestsOrder(t *testing.T) {
 		})
 	}
 }
+
+func TestFetch_IdlePartitionsNeedNoMemoryForRecords(t *testing.T) {
+	const partitions = 2 * minProbedPartitions
+	b := startBroker(t, Options{})
+	producer := b.dial()
+	producer.create("t", partitions)
+	release := b.exhaust(forFetch)
+	defer release()
+	for range fetchReserve / maxLightConnBytes {
+		light := reservation{account: b.kafka.memory.budgets[forFetch].Open(new(conn))}
+		light.settle(maxLightConnBytes)
+		defer light.release()
+	}
+	crowd, req := b.startWaiting(1, partitions)
+	b.awaitParked(1, partitions)
+	release()
+	producer.expect(produceRequest("t", partitions-1, encode("none", values("news"))))
+	waited := crowd[0].receive(req).(*kmsg.FetchResponse).Topics[0].Partitions
+	req.MaxBytes = 1000 // one partition is read at a time
+	for _, got := range [][]kmsg.FetchResponseTopicPartition{waited, producer.fetch(req)} {
+		if last := got[partitions-1]; len(decode(t, last.RecordBatches)) != 1 {
+			t.Errorf("got %+v", last)
+		}
+	}
+}
