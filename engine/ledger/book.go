@@ -47,7 +47,7 @@ type sharedState struct {
 	endedLeases []EndedLeases
 
 	// noRetries and noSpans stay empty. Most cursors never have a retry or a span, so they point to these until
-	// retryQueues.ensureHeaps or Cursor.ensureSpans gives them their own.
+	// retryQueues.ensureHeaps or Book.ensureSpans gives them their own.
 	noRetries retryHeaps
 	noSpans   delayedSpans
 }
@@ -400,7 +400,7 @@ func (b *Book) clearCursor(c *Cursor) {
 	b.savedLeaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
 	c.openSet.removeAll()
 	c.retries.reset()
-	c.dropSpans()
+	b.dropSpans(c)
 	c.keyOrder = nil
 }
 

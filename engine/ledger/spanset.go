@@ -83,17 +83,17 @@ func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 	return nil
 }
 
-// ensureSpans returns spans that belong to this cursor alone.
-func (c *Cursor) ensureSpans() *delayedSpans {
-	if c.delayedSpans == &c.book.noSpans {
-		c.delayedSpans = &delayedSpans{openSet: &c.openSet, bookState: &c.book.sharedSpanState}
+// ensureSpans returns spans that belong to c alone.
+func (b *Book) ensureSpans(c *Cursor) *delayedSpans {
+	if c.delayedSpans == &b.noSpans {
+		c.delayedSpans = &delayedSpans{openSet: &c.openSet, bookState: &b.sharedSpanState}
 	}
 	return c.delayedSpans
 }
 
-func (c *Cursor) dropSpans() {
-	c.book.sharedSpanState.spanCount -= len(c.delayedSpans.spans)
-	c.delayedSpans = &c.book.noSpans
+func (b *Book) dropSpans(c *Cursor) {
+	b.sharedSpanState.spanCount -= len(c.delayedSpans.spans)
+	c.delayedSpans = &b.noSpans
 }
 
 // HasSpans reports whether any message waits in a span.
@@ -164,7 +164,7 @@ func (c *Cursor) Resident() (own, all int) {
 // most until and whose due time is at least minDueMs. SpanTakes checks these conditions. Until the span is closed, the
 // caller must pass every such message to Schedule. OpenSpan returns false if the cursor cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
-	return c.ensureSpans().startGrowingSpan(until, minDueMs)
+	return c.book.ensureSpans(c).startGrowingSpan(until, minDueMs)
 }
 
 func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
@@ -236,7 +236,7 @@ func (t *delayedSpans) holdsOldestOfOrderedGroup() bool {
 }
 
 // Growing reports whether messages may still be added to a span.
-func (c *Cursor) Growing(s *Span) bool { return c.ensureSpans().isGrowing(s) }
+func (c *Cursor) Growing(s *Span) bool { return c.book.ensureSpans(c).isGrowing(s) }
 
 func (t *delayedSpans) isGrowing(s *Span) bool {
 	return t.growingSpanFirst == s.First || (t.openSet.countByState[addingToSpan] > 0 && t.spans[len(t.spans)-1].First == s.First)

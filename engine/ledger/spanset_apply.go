@@ -17,16 +17,16 @@ var (
 func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err error) {
 	switch it.Kind {
 	case KindSchedule:
-		err = c.ensureSpans().applySchedule(it)
+		err = c.book.ensureSpans(c).applySchedule(it)
 	case KindFire:
 		var dropped uint64
-		dropped, err = c.ensureSpans().applyFire(it, &c.retries)
+		dropped, err = c.book.ensureSpans(c).applyFire(it, &c.retries)
 		c.finishedSinceStart.Dropped += dropped
 		if c.book.replayFinished {
 			c.finishedByThisProcess.Dropped += dropped
 		}
 	default:
-		if err = c.ensureSpans().applyAdopt(&it.Timers); err == nil {
+		if err = c.book.ensureSpans(c).applyAdopt(&it.Timers); err == nil {
 			c.advanceNextFreshTo(it.Timers.To)
 		}
 	}

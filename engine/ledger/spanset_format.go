@@ -172,7 +172,7 @@ func (b *Book) loadSpans(data []byte) error {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[cursorSpansHeaderBytes:]
-		c.ensureSpans().adoptSkippedCount = absent
+		b.ensureSpans(c).adoptSkippedCount = absent
 		for i := range spans {
 			var s Span
 			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayedSpans.appendSpan(&s) != nil {

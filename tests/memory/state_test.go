@@ -118,7 +118,6 @@ func TestSoakCgroup_FirstMessagesAreRefusedWhileTheBrokerCanStillStart(t *testin
 	s.createTopic("unused")
 	kafka := kafkaUser{addr: s.Nodes[0].KafkaAddr, dial: plainDial}
 	check(t, kafka.publish(s.ctx, "used", filler[:1]))
-	s.fillWithGroups() // which is quicker than creating the files of many more partitions
 	_, err := s.admin.Declare(s.ctx, "widest", client.DeclareOptions{Partitions: 60_000})
 	check(t, err)
 	p, err := s.admin.NewProducer(s.ctx, "widest", client.ProducerOptions{FailFast: true})
@@ -126,7 +125,7 @@ func TestSoakCgroup_FirstMessagesAreRefusedWhileTheBrokerCanStillStart(t *testin
 	sent := 0
 	for ; err == nil; sent++ {
 		record := client.Record{Key: fmt.Append(nil, sent), Value: filler[:1]}
-		if sent%200 != 0 {
+		if sent%1000 != 0 {
 			p.SendAsync(s.ctx, record)
 		} else {
 			_, err = p.Send(s.ctx, record)
