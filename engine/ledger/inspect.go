@@ -7,12 +7,13 @@ import (
 
 // Inspector reports on the open messages of a cursor, without changing their state. Use it only after Book.Restore.
 type Inspector struct {
-	openSet  *openSet
-	keyOrder *keyChains // may be nil
+	openSet      *openSet
+	keyOrder     *keyChains // may be nil
+	delayedSpans *delayedSpans
 }
 
 // Inspect returns an inspector of c, which is valid until c changes.
-func Inspect(c *Cursor) Inspector { return Inspector{&c.openSet, c.keyOrder} }
+func Inspect(c *Cursor) Inspector { return Inspector{&c.openSet, c.keyOrder, c.delayedSpans} }
 
 // LeaseCount returns the number of messages under a lease. Unlike Cursor.InFlight it leaves out acknowledged ones.
 func (x Inspector) LeaseCount() int { return int(x.openSet.countByState[leased]) }
@@ -59,4 +60,12 @@ func (x Inspector) FailedKeyHead() Sequence {
 		}
 	}
 	return 0
+}
+
+// SpanFrom returns the first span that ends at or after seq.
+func (x Inspector) SpanFrom(seq Sequence) (Span, bool) {
+	if at := x.delayedSpans.spanIndexAtOrAfter(seq); at < len(x.delayedSpans.spans) {
+		return x.delayedSpans.spans[at].Span, true
+	}
+	return Span{}, false
 }

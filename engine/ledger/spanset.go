@@ -110,14 +110,6 @@ func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
 	return Span{}, false
 }
 
-// SpanFrom returns the first span that ends at or after seq.
-func (c *Cursor) SpanFrom(seq Sequence) (Span, bool) {
-	if i := c.delayedSpans.spanIndexAtOrAfter(seq); i < len(c.delayedSpans.spans) {
-		return c.delayedSpans.spans[i].Span, true
-	}
-	return Span{}, false
-}
-
 // Scheduled reports whether the delayed message seq waits in one of the cursor's spans. dueMs is the due time in the
 // message's record.
 func (c *Cursor) Scheduled(seq Sequence, dueMs uint64) bool {

@@ -180,7 +180,7 @@ func (s *lagSearch) searchFirstScheduled() {
 func (s *lagSearch) searchSpans() {
 	scan := &s.sample.scheduled
 	s.missingSeq = 0
-	switch span, ok := s.reader.cur.SpanFrom(scan.nextSeq); {
+	switch span, ok := ledger.Inspect(s.reader.cur).SpanFrom(scan.nextSeq); {
 	case !ok || scan.complete:
 		s.phase = searchingUnreached
 	case scan.earliest.isDueBy(span.Next.DueMs()):
