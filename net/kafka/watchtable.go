@@ -31,7 +31,7 @@ type partitionWatch struct {
 // isArmed reports whether w waits in the engine. w may be nil.
 func (w *partitionWatch) isArmed() bool { return w.hasOutcome(0) }
 
-// hasOutcome reports whether w has ended in the given way. w may be nil.
+// hasOutcome reports whether the outcome of w is o. w may be nil.
 func (w *partitionWatch) hasOutcome(o engine.WatchOutcome) bool {
 	return w != nil && w.outcome.Load() == uint32(o)
 }
