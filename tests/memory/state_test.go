@@ -109,6 +109,7 @@ func TestSoakLimit_ASmallFollowerAcceptsItsLeadersGroups(t *testing.T) {
 	usage, err := s.Node(2).Usage()
 	check(t, err)
 	t.Logf("the promotion with %d groups took %d MiB", created, usage.PeakRSS/mib)
+	check(t, s.admin.DeleteTopic(s.ctx, wideTopic))
 }
 
 func TestSoakCgroup_FirstMessagesAreRefusedWhileTheBrokerCanStillStart(t *testing.T) {
