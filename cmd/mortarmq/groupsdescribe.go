@@ -51,6 +51,7 @@ type groupBacklog struct {
 
 	OldestDue *stat.OldestDue `json:"oldest_due,omitempty"`
 	LimitedBy string          `json:"limited_by,omitempty"`
+	LagMs     *int64          `json:"lag_ms,omitempty"`
 	// Settings is set only for a terminal.
 	Settings json.RawMessage `json:"settings,omitempty"`
 }
@@ -63,6 +64,7 @@ type groupPartition struct {
 	Lag       uint64 `json:"lag"`
 	Member    uint64 `json:"member"` // 0 if unassigned
 
+	LagMs        *int64 `json:"lag_ms,omitempty" column:"-"`
 	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 }
 
@@ -75,7 +77,8 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 		Long: `Show a consumer group's summary, partitions and members. In a pipe only the members are printed, with
 the columns below, and the rest goes to standard error. If the group has work and is not moving, the summary
 says why. It names a stuck key if you may consume the topic. For a work queue it also shows the job that has
-been due longest, and the limit that holds jobs back, if any.
+been due longest, and the limit that holds jobs back, if any. The time lag (lag_ms with --json) is how long
+the oldest unfinished message has been due.
 
 --json prints the members, each with the group's backlog and that reason under "group". If a group has a
 backlog and no members, one element with member 0 stands for the unassigned messages. A terminal gets
@@ -194,7 +197,7 @@ func totalLag(g *admin.Group) (n uint64) {
 func partitionRows(g *admin.Group) []groupPartition {
 	var rows []groupPartition
 	for _, p := range g.Partitions {
-		rows = append(rows, groupPartition{p.Partition, p.AckFloor, p.LastSeq, p.Lag, p.Member, p.ReplicaGroup})
+		rows = append(rows, groupPartition{p.Partition, p.AckFloor, p.LastSeq, p.Lag, p.Member, p.LagMs, p.ReplicaGroup})
 	}
 	return rows
 }
@@ -214,7 +217,7 @@ func backlogRows(g *admin.Group, why *messages.Stall, terminal bool) []memberRow
 	whole := &groupBacklog{
 		Type: cmp.Or(g.Type, stat.TypeNative), State: g.State, Members: g.MemberCount(), TotalLag: totalLag(g),
 		Due: g.Due, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed, Stall: why,
-		OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
+		LagMs: g.LagMs, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
 	}
 	if terminal {
 		whole.Settings = g.Settings

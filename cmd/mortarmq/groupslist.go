@@ -20,10 +20,12 @@ type groupRow struct {
 	Topic    string    `json:"topic"`
 	Lag      uint64    `json:"lag" column:"pipe"`
 	TotalLag lagFigure `json:"total_lag,omitzero" column:"terminal"`
+	TimeLag  timeLag   `json:"-" column:"terminal" header:"TIME LAG"`
 	State    string    `json:"state"`
 
 	Type  string `json:"type,omitempty" column:"terminal"`
 	Stall string `json:"stall,omitempty" column:"terminal" header:"NOT MOVING"`
+	LagMs *int64 `json:"lag_ms,omitempty" column:"-"`
 }
 
 func (groupRow) WhenEmpty() string {
@@ -64,8 +66,9 @@ group is listed as its work queues.
 If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
 Columns: group, topic, lag, state. In a pipe, the lag of a native or share group is that of its largest
-partition, unless you add --total-lag. A terminal and --json show total_lag, the type (native, or Kafka's
-classic, consumer or share), and the reason if a group is not moving.`,
+partition, unless you add --total-lag. A terminal and --json show total_lag, the time lag (lag_ms: how long
+the oldest unfinished message has been due), the type (native, or Kafka's classic, consumer or share), and
+the reason if a group is not moving.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --total-lag | sort -k3 -n
   mortarmq groups list --topic orders --json`,
@@ -93,6 +96,7 @@ classic, consumer or share), and the reason if a group is not moving.`,
 		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
 			row := groupRow{
 				Group: g.Group, Topic: g.Topic, Lag: g.Lag, TotalLag: totalLagOf(g), State: g.State, Type: g.Type,
+				TimeLag: timeLag{g.LagMs}, LagMs: g.LagMs,
 			}
 			if total {
 				row.Lag = row.TotalLag.n

@@ -11,7 +11,7 @@ import (
 )
 
 func TestGroupsList_ShowsTheSameLagForEveryType(t *testing.T) {
-	const kafka = `{"group":"k","topic":"t","lag":8000,"state":"kafka:empty"}`
+	const kafka = `{"group":"k","topic":"t","lag":8000,"lag_ms":90400,"state":"kafka:empty"}`
 	for _, c := range []struct {
 		native, terminal string
 		code             int
@@ -25,7 +25,8 @@ func TestGroupsList_ShowsTheSameLagForEveryType(t *testing.T) {
 		})
 		args := []string{"groups", "list", "--admin", node}
 		shown := onTerminal(t, func(terminal *os.File) { run(t.Context(), args, nil, terminal, io.Discard) })
-		want := "GROUP TOPIC TOTAL LAG STATE TYPE NOT MOVING k t 8000 kafka:empty - - n t " + c.terminal + " empty"
+		want := "GROUP TOPIC TOTAL LAG TIME LAG STATE TYPE NOT MOVING k t 8000 1m30s kafka:empty - - n t " +
+			c.terminal + " - empty"
 		if !strings.Contains(strings.Join(strings.Fields(shown), " "), want) {
 			t.Errorf("on a terminal: got\n%s\nwant %s", shown, want)
 		}

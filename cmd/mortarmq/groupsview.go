@@ -73,7 +73,7 @@ func groupSummary(g *admin.Group) string {
 			b.WriteString(" by the tag filter")
 		}
 	}
-	b.WriteString("\n" + queueSummary(g))
+	b.WriteString("\n" + timeLag{g.LagMs}.summaryLine() + queueSummary(g))
 	if settings == nil {
 		return b.String()
 	}
@@ -121,7 +121,11 @@ func partitionTable(g *admin.Group) string {
 	}
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
+	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG"
+	if g.LagMs != nil {
+		header += "\tTIME LAG"
+	}
+	header += "\tMEMBER\tCONNECTED FROM"
 	if named {
 		header += "\tCLIENT\tUSER"
 	}
@@ -134,7 +138,11 @@ func partitionTable(g *admin.Group) string {
 		if p.Member != 0 {
 			owner = strconv.FormatUint(p.Member, 10)
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, owner, cmp.Or(m.Addr, "-"))
+		fmt.Fprintf(w, "%d\t%d\t%d\t%d", p.Partition, p.AckFloor, p.LastSeq, p.Lag)
+		if g.LagMs != nil {
+			fmt.Fprint(w, "\t", cmp.Or(timeLag{p.LagMs}.String(), "-"))
+		}
+		fmt.Fprint(w, "\t", owner, "\t", cmp.Or(m.Addr, "-"))
 		if named {
 			fmt.Fprint(w, "\t", cmp.Or(m.Client, "-"), "\t", cmp.Or(m.User, "-"))
 		}

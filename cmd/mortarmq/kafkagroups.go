@@ -17,16 +17,18 @@ import (
 
 // kafkaPartitionRow is a line of groups describe for a Kafka group.
 type kafkaPartitionRow struct {
-	Topic     string `json:"topic"`
-	Partition int    `json:"partition"`
-	Committed int64  `json:"committed"`
-	End       int64  `json:"end"`
-	Lag       int64  `json:"lag"` // -1 if unknown
-	Member    string `json:"member"`
-	Host      string `json:"host"`
-	Client    string `json:"client,omitempty" column:"terminal"`
-	User      string `json:"user,omitempty" column:"terminal"`
-	Type      string `json:"type" column:"-"`
+	Topic     string  `json:"topic"`
+	Partition int     `json:"partition"`
+	Committed int64   `json:"committed"`
+	End       int64   `json:"end"`
+	Lag       int64   `json:"lag"` // -1 if unknown
+	TimeLag   timeLag `json:"-" column:"terminal" header:"TIME LAG"`
+	Member    string  `json:"member"`
+	Host      string  `json:"host"`
+	Client    string  `json:"client,omitempty" column:"terminal"`
+	User      string  `json:"user,omitempty" column:"terminal"`
+	Type      string  `json:"type" column:"-"`
+	LagMs     *int64  `json:"lag_ms,omitempty" column:"-"`
 }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
@@ -62,8 +64,8 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 		for _, p := range t.Partitions {
 			m := members[p.Member]
 			row := kafkaPartitionRow{
-				t.Topic, p.Partition, p.Committed, p.End, int64(p.Lag), p.Member, m.Host,
-				protocol.CleanClientName(m.ClientID), m.User, g.Kind(),
+				t.Topic, p.Partition, p.Committed, p.End, int64(p.Lag), timeLag{p.LagMs}, p.Member, m.Host,
+				protocol.CleanClientName(m.ClientID), m.User, g.Kind(), p.LagMs,
 			}
 			if !p.LagKnown() {
 				row.Lag = -1
@@ -80,7 +82,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 		for _, p := range queue.Partitions {
 			rows = append(rows, kafkaPartitionRow{
 				Topic: queue.Topic, Partition: p.Partition, Committed: int64(p.AckFloor), End: int64(p.LastSeq),
-				Lag: int64(p.Lag), Type: queue.Type,
+				Lag: int64(p.Lag), TimeLag: timeLag{p.LagMs}, Type: queue.Type, LagMs: p.LagMs,
 			})
 		}
 		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
@@ -91,6 +93,11 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 	}
 	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %s, type %s\n",
 		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), total, g.Kind())
+	longest := new(int64)
+	for i := range rows {
+		longest = stat.LongerLag(longest, rows[i].LagMs)
+	}
+	summary += timeLag{longest}.summaryLine()
 	if why != nil {
 		summary += (&messages.Stall{Stall: *why}).Lines()
 	}

@@ -668,6 +668,46 @@ tests:
           - exp_labels: {severity: warning, instance: bad, topic: t, group: g, reason: no_members}
             exp_annotations: {summary: 'group g of topic t has messages but no consumers'}
 
+  - name: a late group alerts, unless it is paused, has no members or is a work queue
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_lag_seconds', values: '0+60x30'}
+      - {series: 'mortarmq_group_members', values: '1x30'}
+      - {series: 'mortarmq_kafka_group_lag_seconds', values: '0+60x30'}
+      - {series: 'mortarmq_kafka_group_members', values: '1x30'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="late"}', values: '0+60x30'}
+      - {series: 'mortarmq_group_members{topic="t", group="late"}', values: '1x30'}
+      - {series: 'mortarmq_kafka_group_lag_seconds{topic="t", group="late"}', values: '0+60x30'}
+      - {series: 'mortarmq_kafka_group_members{group="late"}', values: '1x30'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="healthy"}', values: '5x30'}
+      - {series: 'mortarmq_group_members{topic="t", group="healthy"}', values: '1x30'}
+      - {series: 'mortarmq_kafka_group_lag_seconds{topic="t", group="healthy"}', values: '5x30'}
+      - {series: 'mortarmq_kafka_group_members{group="healthy"}', values: '1x30'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="empty"}', values: '0+60x30'}
+      - {series: 'mortarmq_group_members{topic="t", group="empty"}', values: '0x30'}
+      - {series: 'mortarmq_kafka_group_lag_seconds{topic="t", group="empty"}', values: '0+60x30'}
+      - {series: 'mortarmq_kafka_group_members{group="empty"}', values: '0x30'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="paused"}', values: '0+60x30'}
+      - {series: 'mortarmq_group_members{topic="t", group="paused"}', values: '1x30'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="queue"}', values: '0+60x30'}
+      - {series: 'mortarmq_group_members{topic="t", group="queue"}', values: '1x30'}
+      - {series: 'mortarmq_group_paused{topic="t", group="late"}', values: '0x30'}
+      - {series: 'mortarmq_group_paused{topic="t", group="paused"}', values: '1x30'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="queue"}', values: '0+60x30'}
+    alert_rule_test:
+      - {alertname: MortarMQGroupLate, eval_time: 15m, exp_alerts: []}
+      - alertname: MortarMQGroupLate
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: late}
+            exp_annotations: {summary: 'group late is over 5 minutes late on topic t; see mortarmq groups describe'}
+      - {alertname: MortarMQKafkaGroupLate, eval_time: 15m, exp_alerts: []}
+      - alertname: MortarMQKafkaGroupLate
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: late}
+            exp_annotations: {summary: 'Kafka group late is over 5 minutes late on topic t; see mortarmq groups describe'}
+
   - name: an old job alerts, unless its queue is paused or is draining at its limit
     interval: 1m
     input_series:

@@ -316,6 +316,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} has messages but no consumers'
+      # Set the age to what your consumers may be late. Work queues have MortarMQOldJob, which allows for their limits.
+      # Needs: topics
+      - alert: MortarMQGroupLate
+        expr: >-
+          mortarmq_group_lag_seconds{group!=""} > 300
+          and mortarmq_group_members > 0
+          unless mortarmq_group_paused == 1
+          unless mortarmq_group_oldest_due_seconds
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'group {{ $labels.group }} is over 5 minutes late on topic {{ $labels.topic }}; see mortarmq groups describe'
+      # Needs: topics
+      - alert: MortarMQKafkaGroupLate
+        expr: mortarmq_kafka_group_lag_seconds{group!=""} > 300 and ignoring (topic) mortarmq_kafka_group_members > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Kafka group {{ $labels.group }} is over 5 minutes late on topic {{ $labels.topic }}; see mortarmq groups describe'
       # Set the age above your longest job. A queue at its limit may have old jobs as long as its lag falls at times.
       # One hung job keeps the lag from falling, even while the others flow.
       # Needs: topics

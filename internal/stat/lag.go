@@ -1,5 +1,12 @@
 package stat
 
+// LogPosition is a sequence in a partition. The partitions of a spread topic are numbered across its whole route.
+type LogPosition struct {
+	Topic     string `json:"topic"`
+	Partition int    `json:"partition"`
+	Sequence  uint64 `json:"sequence"`
+}
+
 // MessageAge is the result of a search for the first visible message at or after a position. The zero value means that
 // the search has failed.
 type MessageAge struct {

@@ -45,7 +45,7 @@ func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
 		lag, _ := t.Lag()
 		list = append(list, Group{
 			Group: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Type: g.Kind(),
-			Lag: lag, TotalLag: lag, Due: lag, Stall: g.StallIn(t), Unreachable: t.Unreachable,
+			Lag: lag, TotalLag: lag, Due: lag, LagMs: t.LagMs(), Stall: g.StallIn(t), Unreachable: t.Unreachable,
 		})
 	}
 	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })

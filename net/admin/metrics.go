@@ -140,6 +140,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	e.coord(snap.Coord)
 	e.stalls(snap)
 	e.workQueues(snap)
+	e.timeLags(snap)
 	e.kafkaGroups(snap.Kafka)
 }
 

@@ -38,7 +38,7 @@ func (s *Server) ServeLink(ctx context.Context, session *access.Session, m proto
 	case protocol.KafkaLinkRewind:
 		return kafkahome.Serve(m.Body, r.rewindOffsets)
 	case protocol.KafkaLinkReport:
-		return kafkahome.Serve(m.Body, s.homeLink.ReceiveReport)
+		return kafkahome.Serve(m.Body, r.receiveReport)
 	default:
 		return r.serveForwarded(m.Body)
 	}
@@ -54,6 +54,10 @@ type linkRequest struct {
 
 func routeConflictError(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
+}
+
+func (r *linkRequest) receiveReport(report homelink.Report) (homelink.ReportResponse, error) {
+	return r.s.homeLink.ReceiveReport(r.ctx, report)
 }
 
 func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {

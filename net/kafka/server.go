@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/lag"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 
@@ -48,6 +49,7 @@ type Server struct {
 	electionGate electionGate
 
 	homeLink         *homelink.Link
+	timeLags         lag.Tracker
 	groupCoordinator *groups.Coordinator
 	shareCoordinator *share.Coordinator
 	memory           *memoryBudgets

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -195,6 +196,7 @@ func backlogShowsWithoutMembers(s groupSite) {
 	s.cli("root", "groups describe mailer --json", 0,
 		`[{"member":0,"assignment_epoch":0,"ownership_epoch":0,"lag":3,`, `"due":5`, `"reason":"no_members"`)
 	s.api.ok("GET groups?node=leader&topic=mail", "", "groups.0.lag=3", "groups.0.total_lag=5")
+	s.awaitTimeLag("groups", "mail")
 	s.cli("root", "groups list --topic mail", 0, "mailer\tmail\t3\tempty\n")
 	s.cli("root", "groups list --topic mail --total-lag", 0, "mailer\tmail\t5\tempty\n")
 	s.cli("root", "topics describe mail --json", 0, `"lag":3,"total_lag":5`)
@@ -221,6 +223,7 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	reset, remove := "groups reset "+kind+" --topic "+kind+" --to ", "groups delete "+kind
 	s.api.eventually("GET kafka-groups?node=leader&topic="+kind, "groups.0.lag=600", "groups.0.type="+kind)
 	s.cli("root", "groups list --json --topic "+kind, 0, `"lag":600,"total_lag":600`, `"type":"`+kind)
+	s.awaitTimeLag("kafka-groups", kind)
 	s.cli("root", "groups describe "+kind, 0, "total lag 600, type "+kind)
 	s.cli("root", "topics describe "+kind, 0, "group\t"+kind+"\tkafka:", "\t600\t1\n")
 	unread := ` messages that Kafka group "` + kind + `" has not read`
@@ -295,7 +298,7 @@ func shareGroupIsManaged(s groupSite) {
 	s.api.ok("GET kafka-groups?node=leader&topic=photos", "", "total=0")
 	s.cli("root", "groups list --json --topic photos", 0,
 		`[{"group":"resizers","topic":"photos","lag":7,"total_lag":7,"state":"empty","type":"share",`+
-			`"stall":"no_members"}]`)
+			`"stall":"no_members","lag_ms":`)
 	s.cli("root", "groups describe resizers --topic photos", 0, `Kafka share group "resizers"`, "no consumer")
 	s.cli("root", "groups describe resizers --kafka", 0, "total lag 14, type share", "videos\t0\t0\t7\t7")
 	s.cli("operator", "groups reset resizers --topic photos --to latest", 0, "0\t0\t7\n")
@@ -304,4 +307,14 @@ func shareGroupIsManaged(s groupSite) {
 	s.api.ok("GET groups?node=leader&contains=resizers", "", "total=1", "groups.0.topic=videos")
 	s.cli("operator", "groups delete resizers --kafka", 0, "deleted")
 	s.cli("operator", "groups describe resizers", 4, "there is no group")
+}
+
+// awaitTimeLag waits until a list of the API and the command both show a time lag for the only group of a topic.
+func (s groupSite) awaitTimeLag(route, topic string) {
+	s.t.Helper()
+	late := regexp.MustCompile(`"lag_ms":[1-9]`)
+	await.True(s.t, "the group of "+topic+" has a time lag", func() bool {
+		return late.MatchString(s.api.ok("GET "+route+"?node=leader&topic="+topic, "").body) &&
+			late.MatchString(s.cli("root", "groups list --json --topic "+topic, 0))
+	})
 }

@@ -313,6 +313,10 @@ func (c *oneCluster) checkLag(l *ledger) {
 		if lag := c.home.Metrics(c.home.Leader()).Sum("mortarmq_kafka_group_lag", `group="stopped"`); lag != 3 {
 			return fmt.Errorf("the home's metric is %v", lag)
 		}
+		// The metric is absent unless both secondaries have reported the ages of their messages.
+		if late := c.home.Metrics(c.home.Leader()).Sum("mortarmq_kafka_group_lag_seconds", `group="stopped"`); late <= 0 {
+			return fmt.Errorf("the time lag is %v", late)
+		}
 		return nil
 	})
 	c.cli(c.home, "groups", "reset", "stopped", "--topic", "orders", "--to", "latest", "--kafka")

@@ -116,12 +116,13 @@ var allowed = map[string]string{
 	"net/kafka/internal/groups": "engine engine/coord net/kafka/internal/api net/kafka/internal/membership " +
 		"net/kafka/internal/reconcile",
 	"net/kafka/internal/reconcile": "",
+	"net/kafka/internal/lag":       "engine/coord",
 	"net/kafka/internal/homelink":  "engine engine/coord net/kafka/internal/api",
 	"net/kafka/internal/share": "engine engine/coord engine/metadata net/kafka/internal/api " +
 		"net/kafka/internal/groups net/kafka/internal/record",
 	"net/kafka": "engine engine/coord engine/metadata net/kafka/internal/api net/kafka/internal/groups " +
 		"net/kafka/internal/record net/kafka/internal/share net/kafka/internal/transactions " +
-		"net/kafka/internal/homelink",
+		"net/kafka/internal/homelink net/kafka/internal/lag",
 	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",

@@ -139,7 +139,7 @@ func addTopic(sum, t *stat.Topic) {
 }
 
 func (m *merger) group(r stat.Route, name string) stat.Group {
-	sum := stat.Group{Group: name, Topic: r.Topic}
+	sum := stat.Group{Group: name, Topic: r.Topic, LagMs: new(int64)}
 	var stall stat.Stall
 	for _, s := range r.Shares {
 		g := m.of(r, s).groups[name]
@@ -188,6 +188,9 @@ func notJoined(partitions []stat.Partition) *stat.Group {
 		g.Lag, g.Waiting = max(g.Lag, stored), g.Waiting+stored
 	}
 	g.Published, g.Due = g.Waiting, g.Waiting
+	if len(partitions) > 0 && g.Waiting == 0 { // an unreachable share has no partitions
+		g.LagMs = new(int64)
+	}
 	return g
 }
 
@@ -202,7 +205,7 @@ func addGroup(sum, g *stat.Group) {
 	}
 	sum.Type = cmp.Or(sum.Type, g.Type)
 	sum.LimitedBy = cmp.Or(sum.LimitedBy, g.LimitedBy)
-	sum.Lag = max(sum.Lag, g.Lag)
+	sum.Lag, sum.LagMs = max(sum.Lag, g.Lag), stat.LongerLag(sum.LagMs, g.LagMs)
 	sum.MembershipEpoch, sum.AssignmentEpoch = max(sum.MembershipEpoch, g.MembershipEpoch), max(sum.AssignmentEpoch, g.AssignmentEpoch)
 	sum.InFlight += g.InFlight
 	sum.Waiting += g.Waiting

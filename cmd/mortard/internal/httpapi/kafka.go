@@ -31,6 +31,7 @@ type kafkaGroup struct {
 	State       string      `json:"state"`
 	MemberCount int         `json:"member_count"`
 	Lag         uint64      `json:"lag" doc:"Messages after the committed offsets"`
+	LagMs       *int64      `json:"lag_ms,omitempty" doc:"The age of the oldest of those messages; absent if unknown"`
 	Type        string      `json:"type"`
 	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
 
@@ -54,8 +55,9 @@ func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (ka
 	all := []kafkaGroup{}
 	for g, t := range stat.KafkaPositions(snap.Kafka) {
 		lag, _ := t.Lag()
-		all = append(all,
-			kafkaGroup{g.Group, t.Topic, g.State, len(g.Members), lag, g.Kind(), g.StallIn(t), t.Unreachable})
+		all = append(all, kafkaGroup{
+			g.Group, t.Topic, g.State, len(g.Members), lag, t.LagMs(), g.Kind(), g.StallIn(t), t.Unreachable,
+		})
 	}
 	for _, g := range snap.Kafka {
 		if g.Type == stat.TypeShare && len(g.Topics) == 0 { // no work queue stands for it

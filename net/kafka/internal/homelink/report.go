@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -36,6 +37,8 @@ type Report struct {
 	Directory kafkahome.ID `json:"directory"`
 	// Extents has the extents of the sender's partitions, by route id. It is included once per measureInterval.
 	Extents map[uint64][]Extent `json:"extents,omitempty"`
+	// AgesAt asks for the age of the next message at these positions. Only the home sends it; see Link.FindAges.
+	AgesAt []stat.LogPosition `json:"ages_at,omitempty"`
 }
 
 // ReportResponse is the result of a Report.
@@ -43,14 +46,16 @@ type ReportResponse struct {
 	Groups []ReplicaGroupDescription `json:"groups"`
 	// Directory is the home's topic directory. It is set only if the sender's copy differs.
 	Directory *kafkahome.Directory `json:"directory,omitempty"`
+	// Ages has a result for each element of Report.AgesAt.
+	Ages []stat.MessageAge `json:"ages,omitempty"`
 }
 
 // ErrNotLeading is the error of a request that only the leader of a member serves.
 var ErrNotLeading = errors.New("this node does not lead")
 
 // ReceiveReport stores another member's report, and responds with the descriptions of all replica groups that this node
-// knows.
-func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
+// knows. A report with AgesAt gets only those ages.
+func (l *Link) ReceiveReport(ctx context.Context, r Report) (ReportResponse, error) {
 	v := l.opts.View()
 	s := membershipIfLeader(&v)
 	var err error
@@ -61,12 +66,18 @@ func (l *Link) ReceiveReport(r Report) (ReportResponse, error) {
 		err = errors.New("this replica group is not a member of a Kafka cluster")
 	case r.Group.Name == s.Self:
 		err = errors.New("that is this replica group's own name")
+	case len(r.AgesAt) > maxAgePositions:
+		err = fmt.Errorf("it asks about more than %d positions", maxAgePositions)
 	default:
 		err = r.Group.check(&s.Cluster)
 	}
 	if err != nil {
 		return ReportResponse{}, fmt.Errorf("report of replica group %.64q: %w: %w",
 			r.Group.Name, err, protocol.CodeRouteConflict)
+	}
+	if len(r.AgesAt) > 0 {
+		ages, err := findLocalAges(ctx, &v, r.AgesAt)
+		return ReportResponse{Ages: ages}, err
 	}
 	l.replicaGroupTable.merge(r.Group, time.Now())
 	response := ReportResponse{Groups: l.knownReplicaGroups(&v, s)}

@@ -205,6 +205,7 @@ export interface Group {
   due: number;
   /** A leader of release 0.4.0 does not report it. */
   total_lag?: number;
+  lag_ms?: number;
   in_flight: number;
   waiting: number;
   delayed: number;
@@ -219,7 +220,7 @@ export interface Group {
     max_in_flight?: number; max_rate_per_minute?: number;
   };
   members?: Member[];
-  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string; stall?: Stall }[];
+  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; lag_ms?: number; in_flight: number; replica_group?: string; stall?: Stall }[];
   unreachable?: Unreachable[];
   stale?: boolean;
 }
@@ -230,6 +231,7 @@ export interface KafkaGroup {
   state: string;
   member_count: number;
   lag: number;
+  lag_ms?: number;
   type?: string;
   stall?: Stall;
   unreachable?: Unreachable[];
@@ -244,7 +246,7 @@ export interface GroupPage {
 
 export interface KafkaTopic {
   topic: string;
-  partitions: { partition: number; committed: number; end: number; lag: number; member: string }[];
+  partitions: { partition: number; committed: number; end: number; lag: number; lag_ms?: number; member: string }[];
   unreachable?: Unreachable[];
 }
 

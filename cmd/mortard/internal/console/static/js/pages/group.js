@@ -10,7 +10,7 @@ import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "
 import { Retries } from "../retries.js";
 import { stallBadge, stallNotice, stallText } from "../stall.js";
 import { editGroup, groupSettings, limitNotice } from "./group-settings.js";
-import { groupState, lettersLink, oldestJobAge, totalLag } from "./groups.js";
+import { groupState, lettersLink, oldestJobAge, timeLag, totalLag } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -66,6 +66,7 @@ export function groupPage({ path: { topic, group }, signal }) {
       facts(g.settings.shared ? "tiles eight" : "tiles", {
         State: groupState(g), Due: count(g.due), "Total lag": totalLag(g), "In flight": count(g.in_flight),
         "Oldest job": g.settings.shared && oldestJobAge(g),
+        "Time lag": !g.settings.shared && timeLag(g),
         Delayed: (g.settings.shared || notDue(g) > 0) && count(notDue(g)),
         Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
@@ -108,6 +109,7 @@ function partitions(g) {
     "#Ack floor": (p) => count(p.ack_floor),
     "#Last": (p) => count(p.last_seq),
     "#Lag": (p) => count(p.lag),
+    "#Time lag": timeLag,
     "#In flight": (p) => count(p.in_flight),
     ...(!g.settings.shared && !g.settings.broadcast && { Owner: owner }),
     ...(g.partitions?.some((p) => p.stall) && { "Not moving": (/** @type {{stall?: Stall}} */ p) => p.stall && stallBadge(p.stall) }),

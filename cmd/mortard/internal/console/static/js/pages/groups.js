@@ -52,6 +52,12 @@ export function totalLag(g) {
   return g.total_lag === undefined ? muted("–") : count(g.total_lag);
 }
 
+/** @param {{lag_ms?: number}} position a group or one of its partitions */
+export function timeLag({ lag_ms: ms }) {
+  if (ms === undefined) return muted("–");
+  return ms > 0 ? duration(ms) : "0";
+}
+
 /** @param {Group} g */
 export const lettersLink = (g) => (g.dlq ? link(path`/dead-letters/${g.group}`, count(g.dlq)) : "0");
 
@@ -115,6 +121,7 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   "#Members": (g) => count(g.member_count ?? 0),
   "#Due": (g) => ("due" in g ? count(g.due) : kafkaLag(g)),
   "#Total lag": totalLag,
+  "#Time lag": timeLag,
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
   "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),
   "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),

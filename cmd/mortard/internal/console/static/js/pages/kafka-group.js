@@ -4,7 +4,7 @@ import { count, plural } from "../format.js";
 import { confirmDeletion } from "../forms.js";
 import { leaderlessNotice, live, unreachableNotices } from "../live.js";
 import { stallNotice } from "../stall.js";
-import { groupState, kafkaLag } from "./groups.js";
+import { groupState, kafkaLag, timeLag } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -12,6 +12,13 @@ import { maxPartitions, partitionsOmitted } from "./topic.js";
 
 /** @param {KafkaTopic[]} topics */
 const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => sum + p.lag, 0);
+
+/** @param {KafkaTopic[]} topics */
+function longestTimeLag(topics) {
+  const partitions = topics.flatMap((t) => t.partitions);
+  if (partitions.some((p) => p.lag_ms === undefined)) return timeLag({});
+  return timeLag({ lag_ms: partitions.reduce((longest, p) => Math.max(longest, p.lag_ms ?? 0), 0) });
+}
 
 /** @param {KafkaTopic[]} topics */
 const unreachable = (topics) =>
@@ -44,6 +51,7 @@ export function kafkaGroupPage({ path: { group }, signal }) {
       g.stall && stallNotice(g.stall),
       facts("tiles", {
         State: groupState(g), Type: g.type, "Total lag": !share && kafkaLag(total),
+        "Time lag": !share && longestTimeLag(g.topics),
         Members: count(g.members.length), Assignor: g.protocol,
       }),
       ...(share ? [queues(g)] : g.topics.map((t) => offsets(g, t, () => reset(g, t.topic, content.refresh)))),
@@ -76,6 +84,7 @@ const offsets = (g, t, onReset) => card("",
     "#Committed": (p) => offset(p.committed),
     "#End": (p) => (p.end < 0 ? muted("unknown") : count(p.end)),
     "#Unread": (p) => (p.end < 0 && p.committed >= 0 ? muted("unknown") : count(p.lag)),
+    "#Time lag": timeLag,
     Client: (p) => g.members.find((m) => m.id === p.member)?.client_id ?? muted("–"),
   }, undefined, "grid"), partitionsOmitted(t.partitions.length));
 
