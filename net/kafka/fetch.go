@@ -399,7 +399,7 @@ func (c *conn) addBatches(p *partitionFetch, encoder *record.Encoder) (err error
 	encoder.TopicUsesAppendTime, encoder.LeaderEpochBase = usesAppendTime(r.Topic), c.LeaderEpochBase()
 	space, force := min(p.bytesLeft, f.maxBytes-f.batchBytes), f.batchBytes == 0
 	// A read returns its first record whole, so it can be larger than what was reserved for it.
-	size := len(r.Records)
+	size := max(len(r.Records), encoder.ExpandedLen(r.Records))
 	if r.File != nil {
 		size = int(r.File.Length)
 	}

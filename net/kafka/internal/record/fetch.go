@@ -175,6 +175,10 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 			e.builder.Add(&m) // any stored message and one small header fit in an empty builder
 		}
 	})
+	if isLargeExpansion(h) {
+		dst = e.finishBatch(dst)
+		e.builder = batch.Builder{} // an Encoder is reused, and no budget counts what it keeps
+	}
 	return dst, err
 }
 

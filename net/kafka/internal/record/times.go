@@ -87,7 +87,13 @@ func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.S
 		visit(rec.Sequence, m)
 		return nil
 	}
-	body, err := batch.Inflate(rec.Value, &d.inflateScratch)
+	scratch := &d.inflateScratch
+	if isLargeExpansion(h) {
+		largeExpansions <- struct{}{}
+		defer func() { <-largeExpansions }()
+		scratch = nil
+	}
+	body, err := batch.Inflate(rec.Value, scratch)
 	for i, previous := 0, -1; err == nil && i < h.Count; i++ {
 		n, index := batch.NextAt(body, h, &m, previous)
 		if n == 0 {
