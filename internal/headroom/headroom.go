@@ -183,10 +183,15 @@ func (a *Account) add(bytes int64) {
 	}
 }
 
+func (a *Account) fits(bytes int64) bool {
+	g := a.gate
+	return bytes <= max(g.freeBytes(), 0) || a.heldBytes+a.reserveBytes+bytes <= g.measured.LimitBytes/floorDivisor
+}
+
 func (a *Account) check(what string, bytes int64) error {
 	g := a.gate
 	limit := g.measured.LimitBytes
-	if bytes <= max(g.freeBytes(), 0) || a.heldBytes+a.reserveBytes+bytes <= limit/floorDivisor {
+	if a.fits(bytes) {
 		return nil
 	}
 	g.refusals++

@@ -2,7 +2,7 @@ package logevent
 
 // Events of the client and WebSocket ports.
 var (
-	ClientLimitReached      = define("client.connection_limit", "A connection was refused at the connection limit. Close unused clients or raise the broker's open-file limit.")
+	ClientLimitReached      = define("client.connection_limit", "A connection was refused at the connection limit, or for lack of memory. Close unused clients, or raise the broker's open-file limit or memory limit.")
 	ClientAcceptFailed      = define("client.accept_failed", "The broker could not accept a connection, usually for lack of file descriptors. It keeps trying. Raise the open-file limit.")
 	ClientSetupFailed       = define("client.setup_failed", "An accepted connection was closed for lack of file descriptors or kernel memory.")
 	ClientAuthFailed        = define("client.auth_failed", "A client's token, certificate or password was refused. For anything but a static token, the record says why.")

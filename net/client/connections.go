@@ -171,10 +171,9 @@ func (s *Server) dialLocal(c *conn) (net.Conn, error) {
 	if s.stopping.Load() {
 		return nil, fmt.Errorf("the broker is shutting down: %w", net.ErrClosed)
 	}
-	if !s.admitConnection() {
-		return nil, &protocol.Error{
-			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.connLimit.refusalText(),
-		}
+	// The gateways bound their own memory, and the HTTP API must be able to delete what has filled the broker's.
+	if refusal := s.admitConnection(nil); refusal != "" {
+		return nil, &protocol.Error{Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: refusal}
 	}
 	ours, theirs, err := socketPair()
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -32,6 +33,24 @@ type connLimit struct {
 	localConns           atomic.Int64
 	unauthenticatedConns connlimit.Evictable
 	slotFreed            chan struct{} // signaled when a connection has closed
+	// memory has every connection, and relayMemory what a WebSocket takes in addition.
+	memory, relayMemory *headroom.Connections
+}
+
+// These estimate the heap of an idle connection, and what TLS and a WebSocket's relay add.
+const (
+	idleConnBytes  = 2 << 10
+	idleTLSBytes   = 10 << 10
+	idleRelayBytes = 32 << 10
+)
+
+func (l *connLimit) openAccounts(o *Options) {
+	heapBytes := int64(idleConnBytes)
+	if o.TLS != nil {
+		heapBytes += idleTLSBytes
+	}
+	l.memory = o.Headroom.OpenConnections(heapBytes, headroom.SocketBytes)
+	l.relayMemory = o.Headroom.OpenConnections(idleRelayBytes, (relayDescriptors-1)*headroom.SocketBytes)
 }
 
 // beginRefusal takes one of the maxConcurrentRefusals slots. If it returns true, the caller must call endRefusal.
@@ -76,17 +95,22 @@ func (o *Options) maxConnsForDescriptors(descriptors int) int {
 // usesRelays reports whether connections may need relays, as WebSockets do.
 func (o *Options) usesRelays() bool { return o.WSAddr != "" }
 
-// admitConnection takes a slot for a new connection, evicting an unauthenticated one if necessary. It returns false if
-// the limit is reached.
-func (s *Server) admitConnection() bool {
-	if !s.tryTakeConnSlot() && !s.evictUnauthenticated() {
-		limit := s.connLimit.maxConns.Load()
-		s.rejectedConns.Add(1)
-		s.warnRateLimited(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
-		return false
+// admitConnection takes a slot for a new connection, evicting an unauthenticated one if necessary. If the limit is
+// reached or memory is full, it returns the error text for the client instead.
+func (s *Server) admitConnection(memory *headroom.Connections) (refusal string) {
+	lacksMemory := memory.Full()
+	if (!lacksMemory && s.tryTakeConnSlot()) || s.evictUnauthenticated() {
+		s.acceptedConns.Add(1)
+		return ""
 	}
-	s.acceptedConns.Add(1)
-	return true
+	s.rejectedConns.Add(1)
+	if lacksMemory {
+		s.warnRateLimited(logevent.ClientLimitReached, "connection refused: "+headroom.ConnectionRefusal)
+		return headroom.ConnectionRefusal
+	}
+	limit := s.connLimit.maxConns.Load()
+	s.warnRateLimited(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
+	return s.connLimit.refusalText()
 }
 
 // tryTakeConnSlot counts a connection unless that would exceed the limit. freeConnLimitSlot undoes it.
@@ -99,10 +123,12 @@ func (s *Server) tryTakeConnSlot() bool {
 		s.openConnCount.Add(-1)
 		return false
 	}
+	s.connLimit.memory.Add(1)
 	return true
 }
 
 func (s *Server) freeConnLimitSlot() {
+	s.connLimit.memory.Add(-1)
 	s.openConnCount.Add(-1)
 	select {
 	case s.connLimit.slotFreed <- struct{}{}:
@@ -112,8 +138,8 @@ func (s *Server) freeConnLimitSlot() {
 
 // refuseOverLimit responds to the CONNECT of a connection over the limit with a retriable error, and closes it. It does
 // not block.
-func (s *Server) refuseOverLimit(nc *net.TCPConn) {
-	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.connLimit.refusalText())
+func (s *Server) refuseOverLimit(nc *net.TCPConn, refusal string) {
+	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, refusal)
 	deadline := time.Now().Add(s.opts.AuthTimeout)
 	_ = nc.SetDeadline(deadline)
 	if s.opts.TLS == nil {

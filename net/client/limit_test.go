@@ -11,6 +11,7 @@ import (
 
 	library "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -61,7 +62,7 @@ func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 func TestLimit_TheReasonFitsAWebSocketCloseFrame(t *testing.T) {
 	var l connLimit
 	l.maxConns.Store(maxDescriptorBudget)
-	if n := len(l.refusalText()); n > 123 {
+	if n := max(len(l.refusalText()), len(headroom.ConnectionRefusal)); n > 123 {
 		t.Errorf("%d bytes", n)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -119,6 +120,8 @@ type Options struct {
 	OwnedBytes int64
 	// Memory is the pool from which those three budgets borrow. If it is nil, each has its full size.
 	Memory *budget.Pool
+	// Headroom refuses connections for which there is no memory. It may be nil.
+	Headroom *headroom.Gate
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
 

@@ -127,6 +127,7 @@ func New(opts Options) (*Server, error) {
 	s.connLimit.maxConns.Store(int64(opts.MaxConnections))
 	s.tlsHandshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
 	s.connLimit.slotFreed = make(chan struct{}, 1)
+	s.connLimit.openAccounts(&s.opts)
 	s.framePool.openBudgets(&opts, s.registry.nameLargestUpload)
 	s.openOutputBudget()
 	return s, nil
@@ -303,8 +304,8 @@ func (s *Server) accept() {
 			continue
 		}
 		pause = shortest
-		if !s.admitConnection() {
-			s.refuseOverLimit(nc.(*net.TCPConn))
+		if refusal := s.admitConnection(s.connLimit.memory); refusal != "" {
+			s.refuseOverLimit(nc.(*net.TCPConn), refusal)
 			continue
 		}
 		if s.opts.TLS != nil {

@@ -104,13 +104,15 @@ func (l wsListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		c := &slotHoldingConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refusedOverLimit: !l.srv.admitConnection()}
-		if c.refusedOverLimit && !l.srv.connLimit.beginRefusal() {
+		c := &slotHoldingConn{TCPConn: nc.(*net.TCPConn), srv: l.srv}
+		c.refusal = l.srv.admitConnection(l.srv.connLimit.relayMemory)
+		if c.refusal != "" && !l.srv.connLimit.beginRefusal() {
 			_ = nc.Close()
 			continue
 		}
 		c.buffers = l.srv.opts.Sockets.TrackConn(c.TCPConn)
-		if !c.refusedOverLimit {
+		if c.refusal == "" {
+			l.srv.connLimit.relayMemory.Add(1)
 			l.srv.connLimit.unauthenticatedConns.Add(c.TCPConn, nc.RemoteAddr().String())
 		}
 		if l.srv.opts.TLS == nil {
@@ -123,11 +125,11 @@ func (l wsListener) Accept() (net.Conn, error) {
 
 type slotHoldingConn struct {
 	*net.TCPConn
-	buffers          *sockmem.Socket
-	srv              *Server
-	refusedOverLimit bool // over the limit: it holds a refusal slot, not a place among the connections
-	closeOnce        sync.Once
-	receivedData     atomic.Bool // at least one byte was read
+	buffers      *sockmem.Socket
+	srv          *Server
+	refusal      string // if it is set, the connection holds a refusal slot, not a place among the connections
+	closeOnce    sync.Once
+	receivedData atomic.Bool // at least one byte was read
 }
 
 // Read implements net.Conn.
@@ -154,10 +156,11 @@ func (c *slotHoldingConn) setEvictable(waiting bool) {
 func (c *slotHoldingConn) Close() error {
 	c.closeOnce.Do(func() {
 		c.buffers.Release()
-		if c.refusedOverLimit {
+		if c.refusal != "" {
 			c.srv.connLimit.endRefusal()
 		} else {
 			c.srv.connLimit.unauthenticatedConns.Remove(c.TCPConn)
+			c.srv.connLimit.relayMemory.Add(-1)
 			c.srv.freeConnLimitSlot()
 		}
 	})
@@ -239,9 +242,9 @@ func (s *Server) upgradeToWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	stream.ws.SetReadLimit(-1) // messages are read piece by piece, and frames have a limit of their own
 	defer nc.Close()
-	if socket.refusedOverLimit { // browsers show scripts a close reason, but not an HTTP status
+	if socket.refusal != "" { // browsers show scripts a close reason, but not an HTTP status
 		_ = nc.SetDeadline(time.Now().Add(s.opts.Linger))
-		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.connLimit.refusalText())
+		_ = stream.ws.Close(websocket.StatusTryAgainLater, socket.refusal)
 		return
 	}
 	transport := transportWS
@@ -299,34 +302,53 @@ func (w *wsStream) Close() error { return w.ws.CloseNow() }
 // errTextMessage closes the connection of a client that sends a text message.
 var errTextMessage = errors.New("text messages are not supported: send protocol frames in binary messages")
 
-// Read implements io.Reader. It returns io.EOF for a close frame with any status.
-func (w *wsStream) Read(b []byte) (int, error) {
-	for {
-		if w.currentMessage == nil {
-			kind, msg, err := w.ws.Reader(context.Background())
-			if err == nil && kind != websocket.MessageBinary {
-				_ = w.SetReadDeadline(time.Now().Add(w.lingerTimeout))
-				_ = w.ws.Close(websocket.StatusUnsupportedData, errTextMessage.Error())
-				return 0, errTextMessage
-			}
-			if err != nil {
-				return 0, closeAsEOF(err)
-			}
-			w.currentMessage = msg
-		}
-		n, err := w.currentMessage.Read(b)
-		if errors.Is(err, io.EOF) {
-			w.currentMessage, err = nil, nil
-		}
-		if err != nil {
-			// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with
-			// a corrupt value.
-			return 0, closeAsEOF(err)
-		}
-		if n > 0 {
-			return n, nil
-		}
+// awaitMessage waits until there is a message to read. It returns io.EOF for a close frame with any status.
+func (w *wsStream) awaitMessage() error {
+	if w.currentMessage != nil {
+		return nil
 	}
+	kind, msg, err := w.ws.Reader(context.Background())
+	if err != nil {
+		return closeAsEOF(err)
+	}
+	if kind != websocket.MessageBinary {
+		_ = w.SetReadDeadline(time.Now().Add(w.lingerTimeout))
+		_ = w.ws.Close(websocket.StatusUnsupportedData, errTextMessage.Error())
+		return errTextMessage
+	}
+	w.currentMessage = msg
+	return nil
+}
+
+// Read implements io.Reader. At the end of a message it may return no bytes.
+func (w *wsStream) Read(b []byte) (int, error) {
+	if err := w.awaitMessage(); err != nil {
+		return 0, err
+	}
+	n, err := w.currentMessage.Read(b)
+	if errors.Is(err, io.EOF) {
+		w.currentMessage, err = nil, nil
+	}
+	if err != nil {
+		// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with a
+		// corrupt value.
+		return 0, closeAsEOF(err)
+	}
+	return n, nil
+}
+
+// readChunk implements chunkReader.
+func (w *wsStream) readChunk() (*relayBuffer, int, error) {
+	if err := w.awaitMessage(); err != nil {
+		return nil, 0, err
+	}
+	buf := relayBuffers.Get().(*relayBuffer)
+	n, err := w.Read(buf[:])
+	if err != nil {
+		relayBuffers.Put(buf)
+		return nil, 0, err
+	}
+	return buf, n, nil
 }
 
 // closeAsEOF returns io.EOF if err means that the client has closed the WebSocket.

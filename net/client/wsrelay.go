@@ -52,7 +52,7 @@ func (s *Server) relay(outer *wsStream, local *net.UnixConn) {
 	outputDone := make(chan struct{})
 	go func() {
 		defer close(outputDone)
-		if _, err := copyStream(outer, local); errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := copyStream(outer, newSocketReader(local)); errors.Is(err, os.ErrDeadlineExceeded) {
 			_ = outer.nc.Close() // a close frame would block too
 		}
 		_ = outer.CloseWrite()
@@ -60,32 +60,13 @@ func (s *Server) relay(outer *wsStream, local *net.UnixConn) {
 	}()
 	switch writeFailed, err := copyStream(local, outer); {
 	case writeFailed:
-		_, _ = io.Copy(io.Discard, outer) // the loop reads no more, but its last responses are still being sent
+		_, _ = copyStream(io.Discard, outer) // the loop reads no more, but its last responses are still being sent
 	case err != nil:
 		_ = outer.Close() // the input stream is broken
 	}
 	_ = local.CloseWrite()
 	<-outputDone
 	_, _ = local.Close(), outer.Close()
-}
-
-// copyStream copies until EOF or an error. writeFailed reports that the error came from the writer.
-func copyStream(to io.Writer, from io.Reader) (writeFailed bool, err error) {
-	buf := make([]byte, relayBufferBytes)
-	for {
-		n, err := from.Read(buf)
-		if n > 0 {
-			if _, err := to.Write(buf[:n]); err != nil {
-				return true, err
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			return false, nil
-		}
-		if err != nil {
-			return false, err
-		}
-	}
 }
 
 // socketPair returns the ends of a local connection.

@@ -8,7 +8,7 @@ const minEvictableConns = 16
 // that has not logged in, provided there are at least minEvictableConns of them.
 func (s *Server) evictIfFull() {
 	s.mu.Lock()
-	full := len(s.conns) >= s.maxConns
+	full := len(s.conns) >= s.maxConns || s.connMemory.Full()
 	s.mu.Unlock()
 	if full && s.unauthenticatedConns.Len() >= minEvictableConns {
 		s.unauthenticatedConns.Evict()
@@ -25,6 +25,9 @@ func (p connLimitSlot) Close() error {
 	s.unauthenticatedConns.Remove(p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.conns, p.c)
+	if _, open := s.conns[p.c]; open {
+		delete(s.conns, p.c)
+		s.connMemory.Add(-1)
+	}
 	return err
 }

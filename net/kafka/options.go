@@ -93,7 +93,7 @@ type Options struct {
 	Memory *budget.Pool
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
-	// Headroom admits new offsets, group members and transactional ids. If it is nil, only their fixed limits apply.
+	// Headroom admits connections, offsets, group members and transactional ids. If it is nil, only fixed limits apply.
 	Headroom *headroom.Gate
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger

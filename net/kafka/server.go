@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/portpause"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -36,6 +37,8 @@ type Server struct {
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	maxConns int
+	// connMemory is the account of conns.
+	connMemory *headroom.Connections
 
 	unauthenticatedConns connlimit.Evictable
 	handshakes           *handshake.Queue
@@ -81,6 +84,7 @@ func Listen(o Options) (*Server, error) {
 	}
 	s := &Server{opts: o, listener: l, conns: map[*conn]struct{}{},
 		maxConns: defaultMaxConnections, memory: newMemoryBudgets(o.Memory)}
+	s.connMemory = o.Headroom.OpenConnections(idleConnBytes, headroom.SocketBytes)
 	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
@@ -191,6 +195,9 @@ func (s *Server) accept(l *portpause.Listener) {
 	}
 }
 
+// idleConnBytes estimates the heap and the stack of an idle connection.
+const idleConnBytes = 16 << 10
+
 func (s *Server) admitConn(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,6 +210,12 @@ func (s *Server) admitConn(c *conn) bool {
 			slog.Int("limit", s.maxConns))
 		return false
 	}
+	if s.connMemory.Full() {
+		s.counters.rejectedConns.Add(1)
+		s.warnRateLimited(logevent.ClientLimitReached, "Kafka connection refused: "+headroom.ConnectionRefusal)
+		return false
+	}
+	s.connMemory.Add(1)
 	c.info.id, c.info.openedAt = s.counters.acceptedConns.Add(1), time.Now()
 	s.conns[c] = struct{}{}
 	if c.mustLogIn() {

@@ -30,12 +30,13 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 	plan := c.MemoryPlan()
 	m := &memory{Governor: memlimit.Govern(ctx, plan, log), log: log}
 	m.headroom = memlimit.MeasureHeadroom(ctx, m.Governor)
-	// A session is its caller's connection, and a limit that the user did not set refuses no connection.
+	// A session is its caller's connection, so a limit that the user did not set refuses it only if memory is full.
 	sessions := budget.Fixed
 	if plan.Source == memlimit.FromSetting {
 		sessions = budget.Priority
 	}
 	m.gateways = gateway.NewMemory(m.Pool, sessions)
+	m.gateways.LimitSessions(m.headroom.Gate)
 	m.sockets = sockmem.NewLimiter(m.Governor, log)
 	go m.FollowCgroup(ctx, os.DirFS("/"), func(p memlimit.Plan) {
 		m.sockets.Refit()

@@ -14,9 +14,14 @@ import (
 type LimitError struct {
 	User, Use string
 	Limit     int
+	// processFull is set if the limit is that of the whole process.
+	processFull bool
 }
 
 func (e *LimitError) Error() string {
+	if e.processFull {
+		return "not enough memory for more " + e.Use + ": close unused clients, or raise the broker's memory limit"
+	}
 	return fmt.Sprintf("user %q has used its share of this node's %d MiB for %s: retry later, or use another node",
 		e.User, e.Limit>>20, e.Use)
 }
@@ -204,7 +209,7 @@ func (b *Budget) refusal(user string) error {
 
 func (b *Budget) refuse(user string) error {
 	b.refused++
-	return &LimitError{user, b.Use, int(b.share.Limit())}
+	return &LimitError{User: user, Use: b.Use, Limit: int(b.share.Limit())}
 }
 
 func (b *Budget) grant() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 )
 
 // Memory is what all gateways of a broker may use together; docs/reference/memory.md lists it. Each stage of a message
@@ -20,6 +21,8 @@ type Memory struct {
 	turns *Budget
 	// blindRead has a token while a call reads a message that its charge may not cover.
 	blindRead chan struct{}
+	// openSessions is nil until LimitSessions.
+	openSessions *headroom.Connections
 }
 
 // NewMemory returns budgets that borrow from a pool, which may be nil. lasting is the kind of those for sessions and
@@ -40,6 +43,30 @@ func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
 		turns:     newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
 		blindRead: make(chan struct{}, 1),
 	}
+}
+
+// LimitSessions refuses sessions for which the process has no memory. Call it before the first session.
+func (m *Memory) LimitSessions(gate *headroom.Gate) {
+	const sockets = 4 // both ends of two connections
+	m.openSessions = gate.OpenConnections(sessionBytes, sockets*headroom.SocketBytes)
+}
+
+// admitSession charges sessionBytes, or returns a *LimitError.
+func (m *Memory) admitSession(user string) error {
+	if m.openSessions.Full() {
+		return &LimitError{User: user, Use: m.Sessions.Use, processFull: true}
+	}
+	if err := m.Sessions.Take(user, sessionBytes); err != nil {
+		return err
+	}
+	m.openSessions.Add(1)
+	return nil
+}
+
+// releaseSession ends what admitSession has begun. charged is all that the session holds of Sessions.
+func (m *Memory) releaseSession(user string, charged int) {
+	m.Sessions.Add(user, -charged)
+	m.openSessions.Add(-1)
 }
 
 // BeginBlindRead waits until the caller is the only one that reads a message of unknown size. It returns a *LimitError

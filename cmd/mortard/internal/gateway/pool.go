@@ -85,7 +85,7 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 	if held, ok := g.shares.Acquire(who.User, limit); !ok {
 		return nil, g.opts.Refuse(who.User, held, limit)
 	}
-	if err := g.opts.Memory.Sessions.Take(who.User, sessionBytes); err != nil {
+	if err := g.opts.Memory.admitSession(who.User); err != nil {
 		g.shares.Release(who.User)
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 	s.Account = newAccount(g.opts.Memory, who.User)
 	s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) })
 	if err != nil {
-		g.opts.Memory.Sessions.Add(who.User, -sessionBytes)
+		g.opts.Memory.releaseSession(who.User, sessionBytes)
 		g.shares.Release(who.User)
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	defer g.open.Add(-1)
 	defer g.shares.Release(who.User)
 	charged := sessionBytes
-	defer func() { g.opts.Memory.Sessions.Add(who.User, -charged) }()
+	defer func() { g.opts.Memory.releaseSession(who.User, charged) }()
 	defer s.Account.close()
 	defer s.End(nil)
 	dial := g.opts.Dial

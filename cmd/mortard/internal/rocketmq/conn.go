@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -23,6 +24,8 @@ const (
 	maxUnauthenticated      = 512
 	maxUnauthenticatedBytes = streamWindow + 32<<10
 	acceptRetryPause        = 50 * time.Millisecond
+	// idleConnBytes estimates the heap and the stacks of an idle connection.
+	idleConnBytes = 40 << 10
 )
 
 var errTooMuchBeforeLogin = errors.New("the client sent too much without a valid token")
@@ -37,6 +40,7 @@ type listener struct {
 	unauthenticated connlimit.Evictable
 	unread          connlimit.Shares
 	memory          *gateway.Memory
+	connMemory      *headroom.Connections
 	accepting       context.Context // ends with Close
 	stopAccepting   context.CancelFunc
 }
@@ -68,13 +72,11 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 		l.unauthenticated.Trim(maxUnauthenticated - 1)
-		if l.full() {
+		if l.full() || l.connMemory.Full() {
 			l.unauthenticated.Evict()
 		}
-		if l.full() {
+		if !l.admit() {
 			l.counters.rejected.Add(1)
-			l.log.warn(logevent.ClientLimitReached, "RocketMQ connection refused: connection limit reached",
-				"limit", l.limit.Load())
 			_ = tcp.Close()
 			continue
 		}
@@ -85,10 +87,25 @@ func (l *listener) Accept() (net.Conn, error) {
 		c.cancelCloseOnStop = context.AfterFunc(l.accepting, func() { _ = tcp.Close() })
 		l.counters.accepted.Add(1)
 		l.open.Add(1)
+		l.connMemory.Add(1)
 		l.conns.Store(c, nil)
 		l.unauthenticated.Add(c, c.remote)
 		return c, nil
 	}
+}
+
+// admit reports whether there is space for another connection. If not, it logs the reason.
+func (l *listener) admit() bool {
+	switch {
+	case l.full():
+		l.log.warn(logevent.ClientLimitReached, "RocketMQ connection refused: connection limit reached",
+			"limit", l.limit.Load())
+	case l.connMemory.Full():
+		l.log.warn(logevent.ClientLimitReached, "RocketMQ connection refused: "+headroom.ConnectionRefusal)
+	default:
+		return true
+	}
+	return false
 }
 
 func (l *listener) disconnectAll() {
@@ -174,6 +191,7 @@ func (c *conn) Close() error {
 		c.listener.unauthenticated.Remove(c)
 		c.listener.conns.Delete(c)
 		c.listener.open.Add(-1)
+		c.listener.connMemory.Add(-1)
 	})
 	return c.Conn.Close()
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/portpause"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
@@ -49,6 +50,8 @@ const (
 	// streamWindow is what a client may send on a call that nobody reads. connWindow reserves no memory.
 	streamWindow = 64 << 10
 	connWindow   = 16 << 20
+	// Every connection keeps a read buffer. Larger frames bypass it.
+	readBufferBytes = 8 << 10
 )
 
 // Options configure a Server.
@@ -60,6 +63,8 @@ type Options struct {
 	Access *access.Controller
 	// Memory has the budgets of calls. nil gives the listener its own.
 	Memory *gateway.Memory
+	// Headroom refuses connections for which there is no memory. It may be nil.
+	Headroom *headroom.Gate
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
@@ -104,6 +109,7 @@ func Listen(o Options) (*Server, error) {
 	s := &Server{gateway: newGateway(o.Dial, o.Memory), stop: stop, served: make(chan struct{})}
 	log := &warnings{log: o.Logger}
 	s.listener = newListener(o.Sockets.WrapListener(tcp), o.Memory, &s.counters, log)
+	s.listener.connMemory = o.Headroom.OpenConnections(idleConnBytes, headroom.SocketBytes)
 	s.grpc = grpc.NewServer(
 		grpc.Creds(newHandshaker(&o, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
@@ -116,6 +122,7 @@ func Listen(o Options) (*Server, error) {
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),
+		grpc.ReadBufferSize(readBufferBytes),
 		grpc.WaitForHandlers(true),
 	)
 	d := &dispatcher{usable: o.Usable, counters: &s.counters, log: log}
