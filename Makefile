@@ -47,7 +47,7 @@ ARGS ?=
 .PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
 .PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-stress soak-compat soak-long soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
+.PHONY: soak soak-stress soak-compat soak-long soak-vm soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
 .PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
@@ -236,7 +236,7 @@ TESTS := quick unit unit-short unit-rest unit-long bench-tests race commands bro
 $(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-compat soak-interop soak-long soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-compat soak-interop soak-long soak-vm soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # With Go's default goal, the collector takes half of the unit tests' time, and a fifth of the compiler's.
 $(TESTS) unit-plain ring-plain sim sim-tests sim-long sim-mutants: export GOGC = 400
@@ -404,7 +404,7 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 ##@ Soak: fresh seeds, and tests that are too slow for CI
 
-SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-frameworks soak-variants soak-race
+SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-vm soak-frameworks soak-variants soak-race
 
 soak: ## make every target below in turn, or with ARGS only the first (installs packages): make soak [DURATION=30m] [FUZZTIME=5m]
 	$(INNER_MAKE) -k $(if $(ARGS),soak-stress,$(SOAK_PARTS)) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50)
@@ -439,6 +439,10 @@ soak-compat: build console-deps $(APIDIFF) ## run the release guard with every r
 
 soak-long: build console-deps ## run the TestSoak tests outside tests/kafka: make soak-long [PKG=./tests/memory] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
+
+soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel in QEMU: make soak-vm [CROWDS=paused/kafka,groups]
+	tools/vm-deps $(BIN)/vm
+	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/memory -crowds '$(CROWDS)'
 
 soak-frameworks: build interop-deps ## run those of tests/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)

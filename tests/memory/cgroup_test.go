@@ -4,41 +4,43 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/tests/internal/cgrouptest"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-type cgroup struct{ dir, limitFile string }
+type cgroup struct{ cgrouptest.Group }
 
-// newCgroup creates a cgroup with a memory limit below the test's own. It skips the test if that is not allowed.
+// newCgroup creates a cgroup with a memory limit, in which nothing may be killed. It skips the test if that is not allowed.
 func newCgroup(t *testing.T, limit int64) cgroup {
 	t.Helper()
-	own, err := os.ReadFile("/proc/self/cgroup")
-	check(t, err)
-	var parent, limitFile string
-	if v1 := regexp.MustCompile(`(?m)^\d+:memory:(.*)$`).FindSubmatch(own); v1 != nil {
-		parent, limitFile = "/sys/fs/cgroup/memory"+string(v1[1]), "memory.limit_in_bytes"
-	} else if v2 := regexp.MustCompile(`(?m)^0::(.*)$`).FindSubmatch(own); v2 != nil {
-		parent, limitFile = "/sys/fs/cgroup"+string(v2[1]), "memory.max"
-	}
-	dir, err := os.MkdirTemp(parent, "mortarmq-test-")
-	if err == nil {
-		t.Cleanup(func() { check(t, os.Remove(dir)) })
-		_, err = os.Stat(filepath.Join(dir, limitFile))
-	}
-	if err != nil {
-		t.Skipf("cannot create a cgroup with a memory limit: %v", err)
-	}
-	group := cgroup{dir, limitFile}
-	group.setLimit(t, limit)
+	group := cgroup{cgrouptest.New(t, "memory")}
+	group.setLimit(limit)
+	t.Cleanup(func() { group.expectNoKill(t) })
 	return group
 }
 
-func (g cgroup) setLimit(t *testing.T, limit int64) {
-	check(t, os.WriteFile(filepath.Join(g.dir, g.limitFile), fmt.Append(nil, limit), 0o600))
+func (g cgroup) setLimit(limit int64) {
+	if g.V2 {
+		g.Set("memory.max", limit)
+	} else {
+		g.Set("memory.limit_in_bytes", limit)
+	}
+}
+
+// expectNoKill checks the kernel's count of the processes that it has killed for lack of memory.
+func (g cgroup) expectNoKill(t *testing.T) {
+	file := "memory.oom_control"
+	if g.V2 {
+		file = "memory.events"
+	}
+	events, err := os.ReadFile(filepath.Join(g.Dir, file))
+	check(t, err)
+	if !strings.Contains(string(events), "\noom_kill 0\n") {
+		t.Errorf("the kernel has killed the broker; %s has %q", file, events)
+	}
 }
 
 // startInCgroups starts a site whose nodes each have a cgroup with the given limit.
@@ -57,7 +59,7 @@ func startIn(t *testing.T, o site.Options, cgroups ...cgroup) *site.Fixture {
 	f := site.Prepare(t, o)
 	for i, n := range f.Nodes {
 		quote := func(path string) string { return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'" }
-		script := fmt.Sprintf("#!/bin/sh\necho $$ >%s/cgroup.procs && exec %s \"$@\"\n", quote(cgroups[i].dir), quote(n.Binary))
+		script := fmt.Sprintf("#!/bin/sh\necho $$ >%s/cgroup.procs && exec %s \"$@\"\n", quote(cgroups[i].Dir), quote(n.Binary))
 		n.Binary = filepath.Join(t.TempDir(), "mortard")
 		check(t, os.WriteFile(n.Binary, []byte(script), 0o700))
 	}

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -17,6 +21,7 @@ const containerBytes = 512 * mib
 // A container is a broker with every listener in a cgroup of 512 MiB, and a crowd of its clients.
 type container struct {
 	*scene
+	group   cgroup
 	dialTLS dialFunc
 
 	// crowdCtx ends when the crowd leaves.
@@ -29,19 +34,23 @@ type container struct {
 }
 
 // startContainer starts a broker for a crowd on the port. It checks the peak when the test ends.
-func startContainer(t *testing.T, p port) *container {
+func startContainer(t *testing.T, p port, firstLimit int64) *container {
 	options := everyListener(1, site.Config{})
-	options.WebSocket = true
+	options.WebSocket = p.name == "websocket" // it lowers the limit on native connections
 	c := new(container)
 	if p.name == "tls" {
 		c.dialTLS = offerTLS(t, options.Config)
 	}
-	c.scene = newScene(t, startInCgroups(t, options, containerBytes))
+	c.group = newCgroup(t, firstLimit)
+	c.scene = newScene(t, startIn(t, options, c.group))
+	c.changeLimit(c.group, containerBytes, 480*mib)
 	c.crowdCtx, c.endCrowd = context.WithCancel(c.ctx)
 	go func(killed <-chan struct{}) {
 		select {
 		case <-killed:
-			c.cancel() // stock clients would retry for minutes
+			if c.crowdCtx.Err() == nil {
+				c.cancel() // stock clients would retry for minutes
+			}
 		case <-c.crowdCtx.Done():
 		}
 	}(c.Broker().Exited())
@@ -73,16 +82,28 @@ func (c *container) record(err error) (served bool) {
 	return err == nil
 }
 
-// connect opens up to n connections, one after another. It stops at the first refusal.
-func (c *container) connect(p port, n int) (conns []rawConn) {
-	for range n {
-		conn, err := p.connect(c.crowdCtx, c)
-		if err != nil {
-			c.record(err)
-			break
-		}
-		conns = append(conns, conn)
+// connect opens up to n connections. It stops at the first refusal.
+func (c *container) connect(p port, n int) []rawConn {
+	conns := make([]rawConn, n)
+	dials, ctx := errgroup.WithContext(c.crowdCtx)
+	dials.SetLimit(12) // a full port would evict some of 16 connections that have not logged in
+	for i := 0; i < n && ctx.Err() == nil; i++ {
+		dials.Go(func() error {
+			conn, err := p.connect(c.crowdCtx, c)
+			if err == nil {
+				conns[i] = conn
+			}
+			return err
+		})
 	}
+	if err := dials.Wait(); err != nil {
+		// Kafka's protocol and gRPC have no response for this.
+		if (p.name == "kafka" || p.name == "rocketmq") && strings.Contains(c.Broker().Log(), "connection refused: ") {
+			err = fmt.Errorf("%w, as the log says: %w", errRefused, err)
+		}
+		c.record(err)
+	}
+	conns = slices.DeleteFunc(conns, func(conn rawConn) bool { return conn == nil })
 	if len(conns) == 0 || c.t.Failed() {
 		c.t.Fatalf("%d connections are open", len(conns))
 	}

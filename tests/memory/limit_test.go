@@ -34,7 +34,7 @@ func crowdInCgroups(t *testing.T, nodes, consumers, producers int) {
 
 // changeLimit changes the limit of a running broker's cgroup, and waits until the broker plans for wantPlanned.
 func (s *scene) changeLimit(group cgroup, limit, wantPlanned int64) {
-	group.setLimit(s.t, limit)
+	group.setLimit(limit)
 	await.Equal(s.t, "the broker's limit", wantPlanned, func() int64 { return s.report(0).LimitBytes })
 }
 

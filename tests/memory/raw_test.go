@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"testing"
 
 	"github.com/coder/websocket"
@@ -20,12 +21,21 @@ var errRefused = errors.New("refused")
 // A rawConn is a connection without a client library's buffers and timers, so that a test can afford thousands.
 type rawConn interface {
 	// beginBacklog asks for up to 4 MiB from the start of a topic. It stops reading once the messages begin to arrive.
-	beginBacklog(topic, group string) error
+	beginBacklog(topic, group string, partitions int) error
 	// encodePublish returns a request that any connection of the port can send, any number of times.
 	encodePublish(topic string, value []byte) ([]byte, error)
 	send(publish []byte) error
 	// awaitStored reads the response to the oldest publish.
 	awaitStored() error
+	// createGroup creates a group on a topic of widePartitions.
+	createGroup(topic, group string) error
+}
+
+func store(conn rawConn, publish []byte) error {
+	if err := conn.send(publish); err != nil {
+		return err
+	}
+	return conn.awaitStored()
 }
 
 // A port is a listener as raw connections reach it.
@@ -56,6 +66,10 @@ var ports = []port{
 	{"rocketmq", listeners[4], func(ctx context.Context, c *container) (rawConn, error) {
 		return connectRocketMQ(ctx, c.Nodes[0].RocketMQAddr)
 	}},
+}
+
+func portNamed(name string) port {
+	return ports[slices.IndexFunc(ports, func(p port) bool { return p.name == name })]
 }
 
 // rawDial opens a connection until ctx ends. Its own buffers are small, because the clients share the host's limit on

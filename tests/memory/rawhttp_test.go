@@ -29,7 +29,7 @@ func httpError(response *http.Response) error {
 	switch response.StatusCode {
 	case http.StatusOK, http.StatusCreated:
 		return err
-	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
+	case http.StatusServiceUnavailable, http.StatusTooManyRequests, http.StatusGatewayTimeout:
 		return fmt.Errorf("%w: %s", errRefused, body)
 	default:
 		return fmt.Errorf("%s: %s", response.Status, body)
@@ -48,7 +48,7 @@ func (c httpConn) call(method, path, body string) error {
 	return c.awaitStored()
 }
 
-func (c httpConn) beginBacklog(topic, group string) error {
+func (c httpConn) beginBacklog(topic, group string, _ int) error {
 	const largestEmptyResponse = 200
 	path := "/api/v1/topics/" + topic + "/groups/" + group + "/receive?max=100&wait_ms=20000&lease_ms=3600000"
 	for {
@@ -85,4 +85,12 @@ func (c httpConn) awaitStored() error {
 		return err
 	}
 	return httpError(response)
+}
+
+func (c httpConn) createGroup(topic, group string) error {
+	return c.call(http.MethodPut, "/api/v1/topics/"+topic+"/groups/"+group, "{}")
+}
+
+func (c httpConn) createTopic(name string) error {
+	return c.call(http.MethodPut, "/api/v1/topics/"+name, fmt.Sprintf(`{"partitions":%d}`, widePartitions))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
 // These versions name topics, allow every codec, and have no tagged fields in their headers.
@@ -35,7 +36,8 @@ func connectKafka(ctx context.Context, addr string) (rawConn, error) {
 
 func kafkaError(code int16) error {
 	err := kerr.ErrorForCode(code)
-	if errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, kerr.PolicyViolation) {
+	if errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, kerr.PolicyViolation) ||
+		errors.Is(err, kerr.InvalidCommitOffsetSize) {
 		return fmt.Errorf("%w: %w", errRefused, err)
 	}
 	return err
@@ -90,10 +92,12 @@ func fetchRequest(topic string, partitions int) *kmsg.FetchRequest {
 	return request
 }
 
-func (c kafkaConn) beginBacklog(topic, _ string) error {
-	const largestEmptyResponse = 200
+func (c kafkaConn) beginBacklog(topic, _ string, partitions int) error {
+	const emptyPartitionBytes = 42
+	largestEmptyResponse := int64(200 + partitions*emptyPartitionBytes)
+	request := encodeKafka(fetchRequest(topic, partitions))
 	for {
-		if err := c.send(encodeKafka(fetchRequest(topic, 1))); err != nil {
+		if err := c.send(request); err != nil {
 			return err
 		}
 		size, err := c.readHeader()
@@ -107,38 +111,72 @@ func (c kafkaConn) beginBacklog(topic, _ string) error {
 }
 
 func (kafkaConn) encodePublish(topic string, value []byte) ([]byte, error) {
-	return encodeProduce(topic, 0, 1, kafkaRecords(value)), nil
+	var b batch.Builder
+	b.AddPlain(nil, value)
+	return encodeProduce(topic, b.Finish(nil, batch.None)), nil
 }
 
-func kafkaRecords(values ...[]byte) (records []byte) {
-	for i, value := range values {
-		record := kmsg.Record{OffsetDelta: int32(i), Value: value}
-		record.Length = int32(len(record.AppendTo(nil)) - 1) // a length of 0 takes one byte
-		records = record.AppendTo(records)
-	}
-	return records
-}
-
-// encodeProduce returns a request with one batch of count records, which the codec has compressed.
-func encodeProduce(topic string, codec int16, count int32, records []byte) []byte {
+// encodeProduce returns a request with the messages of a native batch, whose body has Kafka's format.
+func encodeProduce(topic string, native []byte) []byte {
 	const lengthEnd, checksumEnd = 12, 21
-	now := time.Now().UnixMilli()
-	batch := (&kmsg.RecordBatch{
+	now, codec, count := time.Now().UnixMilli(), int16(native[1]), int32(batch.Count(native))
+	records := (&kmsg.RecordBatch{
 		Magic: 2, Attributes: codec, LastOffsetDelta: count - 1, FirstTimestamp: now, MaxTimestamp: now,
-		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: count, Records: records,
+		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: count, Records: native[batch.HeaderLen:],
 	}).AppendTo(nil)
-	checksum := crc32.Checksum(batch[checksumEnd:], crc32.MakeTable(crc32.Castagnoli))
-	binary.BigEndian.PutUint32(batch[lengthEnd-4:], uint32(len(batch)-lengthEnd))
-	binary.BigEndian.PutUint32(batch[checksumEnd-4:], checksum)
+	checksum := crc32.Checksum(records[checksumEnd:], crc32.MakeTable(crc32.Castagnoli))
+	binary.BigEndian.PutUint32(records[lengthEnd-4:], uint32(len(records)-lengthEnd))
+	binary.BigEndian.PutUint32(records[checksumEnd-4:], checksum)
 	return encodeKafka(&kmsg.ProduceRequest{
 		Version: produceVersion, Acks: -1, TimeoutMillis: int32(await.Limit.Milliseconds()),
-		Topics: []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}}},
+		Topics: []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: records}}}},
 	})
 }
 
 func (c kafkaConn) awaitStored() error {
 	response := kmsg.ProduceResponse{Version: produceVersion}
 	if err := c.receive(&response); err != nil {
+		return err
+	}
+	return kafkaError(response.Topics[0].Partitions[0].ErrorCode)
+}
+
+// createGroup commits an offset for every partition.
+func (c kafkaConn) createGroup(topic, group string) error {
+	offsets := kmsg.OffsetCommitRequestTopic{Topic: topic}
+	for i := range int32(widePartitions) {
+		offsets.Partitions = append(offsets.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: i})
+	}
+	request := kmsg.OffsetCommitRequest{Version: 5, Group: group, Generation: -1}
+	request.Topics = append(request.Topics, offsets)
+	for {
+		var response kmsg.OffsetCommitResponse
+		if err := c.call(&request, &response); err != nil {
+			return err
+		}
+		if err := kafkaError(response.Topics[0].Partitions[0].ErrorCode); !errors.Is(err, kerr.CoordinatorLoadInProgress) {
+			return err
+		}
+		time.Sleep(retryPause)
+	}
+}
+
+func (c kafkaConn) createTopic(name string) error {
+	request := kmsg.CreateTopicsRequest{Version: 4, TimeoutMillis: int32(await.Limit.Milliseconds())}
+	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: widePartitions, ReplicationFactor: -1}}
+	var response kmsg.CreateTopicsResponse
+	if err := c.call(&request, &response); err != nil {
+		return err
+	}
+	return kafkaError(response.Topics[0].ErrorCode)
+}
+
+func (c kafkaConn) findByTime(topic string, at time.Time) error {
+	partitions := []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: at.UnixMilli()}}
+	request := kmsg.ListOffsetsRequest{Version: 3, ReplicaID: -1}
+	request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: partitions}}
+	var response kmsg.ListOffsetsResponse
+	if err := c.call(&request, &response); err != nil {
 		return err
 	}
 	return kafkaError(response.Topics[0].Partitions[0].ErrorCode)

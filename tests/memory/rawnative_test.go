@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/coder/websocket"
+
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// nativeConn speaks version 1 of the protocol, so the broker has to expand batches for it.
+// nativeConn subscribes to single messages, so the broker has to expand batches for it.
 type nativeConn struct{ *harness.Conn }
 
 func connectNative(ctx context.Context, dial dialFunc, addr string) (rawConn, error) {
@@ -18,7 +20,10 @@ func connectNative(ctx context.Context, dial dialFunc, addr string) (rawConn, er
 		return nil, err
 	}
 	c := nativeConn{harness.NewConn(socket)}
-	_, err = c.Request(protocol.OpConnect, (&protocol.Connect{Version: protocol.WireVersion}).AppendFrame(nil))
+	_, err = c.Request(protocol.OpConnect, (&protocol.Connect{Version: protocol.WireVersion2}).AppendFrame(nil))
+	if websocket.CloseStatus(err) == websocket.StatusTryAgainLater {
+		return nil, fmt.Errorf("%w: %w", errRefused, err)
+	}
 	return c, nativeError(err)
 }
 
@@ -29,10 +34,13 @@ func nativeError(err error) error {
 	return err
 }
 
-func (c nativeConn) beginBacklog(topic, group string) error {
+func (c nativeConn) beginBacklog(topic, group string, partitions int) error {
 	declared, err := c.Declare(topic, 0)
 	if err != nil {
 		return nativeError(err)
+	}
+	if partitions > 1 {
+		return c.fetchAll(declared.TopicID, partitions)
 	}
 	_, err = c.Subscribe(&protocol.Sub{
 		Group: []byte(group), TopicID: declared.TopicID, Partition: protocol.AnyPartition,
@@ -41,9 +49,29 @@ func (c nativeConn) beginBacklog(topic, group string) error {
 	if err != nil {
 		return nativeError(err)
 	}
+	return c.awaitFrame(protocol.OpMsg)
+}
+
+// fetchAll waits for each partition as a reader does, which needs no heartbeats.
+func (c nativeConn) fetchAll(topic uint16, partitions int) error {
+	var frames []byte
+	fetch := protocol.Fetch{
+		TopicID: uint32(topic), Incarnation: protocol.UnknownIncarnation, Position: 1, MaxBytes: mib, WaitMs: 30_000,
+	}
+	for i := range partitions {
+		fetch.Partition = uint16(i)
+		frames = fetch.AppendFrame(frames)
+	}
+	if err := c.Send(frames); err != nil {
+		return err
+	}
+	return c.awaitFrame(protocol.OpRecords)
+}
+
+func (c nativeConn) awaitFrame(op protocol.Op) error {
 	for {
 		frame, err := c.Next()
-		if err != nil || frame.Op == protocol.OpMsg {
+		if err != nil || frame.Op == op {
 			return err
 		}
 		if err := c.confirm(frame); err != nil {
@@ -77,4 +105,15 @@ func (c nativeConn) awaitStored() error {
 		return err
 	}
 	return nativeError(frame.Err())
+}
+
+func (c nativeConn) createGroup(topic, group string) error {
+	request := protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagGroup, Group: []byte(group)}
+	_, err := c.Request(protocol.OpDeclare, request.AppendFrame(nil))
+	return nativeError(err)
+}
+
+func (c nativeConn) createTopic(name string) error {
+	_, err := c.Declare(name, widePartitions)
+	return nativeError(err)
 }

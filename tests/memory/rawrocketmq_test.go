@@ -60,24 +60,34 @@ func rocketError(response interface{ GetStatus() *pb.Status }, err error) error 
 	}
 }
 
-func (c rocketConn) beginBacklog(topic, group string) error {
+// receive reads the first part of a response, and reports whether the broker has found no message.
+func (c rocketConn) receive(topic, group string, wait time.Duration) (empty bool, err error) {
+	stream, err := c.ReceiveMessage(c.ctx, &pb.ReceiveMessageRequest{
+		Group: &pb.Resource{Name: group}, MessageQueue: &pb.MessageQueue{Topic: &pb.Resource{Name: topic}},
+		BatchSize: 32, FilterExpression: &pb.FilterExpression{Type: pb.FilterType_TAG, Expression: "*"},
+		InvisibleDuration: durationpb.New(time.Hour), LongPollingTimeout: durationpb.New(wait),
+	})
+	if err != nil {
+		return false, err
+	}
+	first, err := stream.Recv()
+	if first.GetStatus() == nil {
+		return false, err
+	}
+	return first.GetStatus().Code == pb.Code_MESSAGE_NOT_FOUND, rocketError(first, nil)
+}
+
+func (c rocketConn) beginBacklog(topic, group string, _ int) error {
 	for {
-		stream, err := c.ReceiveMessage(c.ctx, &pb.ReceiveMessageRequest{
-			Group: &pb.Resource{Name: group}, MessageQueue: &pb.MessageQueue{Topic: &pb.Resource{Name: topic}},
-			BatchSize: 32, FilterExpression: &pb.FilterExpression{Type: pb.FilterType_TAG, Expression: "*"},
-			InvisibleDuration: durationpb.New(time.Hour), LongPollingTimeout: durationpb.New(20 * time.Second),
-		})
-		if err != nil {
+		if empty, err := c.receive(topic, group, 20*time.Second); !empty {
 			return err
-		}
-		first, err := stream.Recv()
-		if first.GetStatus() == nil {
-			return err
-		}
-		if first.GetStatus().Code != pb.Code_MESSAGE_NOT_FOUND {
-			return rocketError(first, nil)
 		}
 	}
+}
+
+func (c rocketConn) createGroup(topic, group string) error {
+	_, err := c.receive(topic, group, time.Millisecond)
+	return err
 }
 
 func (rocketConn) encodePublish(topic string, value []byte) ([]byte, error) {

@@ -3,51 +3,67 @@ package memory
 import (
 	"context"
 	"errors"
-	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/testsize"
 )
+
+// These crowds fill the broker's sockets.
 
 // pipelineDepth is the number of requests that a producer keeps in flight.
 const pipelineDepth = 5
 
-func TestSoakSockets_StayWithinTheContainer(t *testing.T) {
-	testsize.Soak(t)
-	for _, p := range ports {
-		t.Run("paused/"+p.name, func(t *testing.T) { pausedConsumers(startContainer(t, p), p, 220) })
-		t.Run("pipelining/"+p.name, func(t *testing.T) { pipeliningProducers(startContainer(t, p), p, 150) })
-	}
-}
-
-// pausedConsumers has n consumers each ask for a backlog of 3 MiB, and stop reading.
-func pausedConsumers(c *container, p port, n int) {
+// storeBacklog creates the topic "backlog" with 3 MiB.
+func storeBacklog(c *container, p port) {
 	c.createTopic("backlog")
 	messages := 32
 	if p.name == "http" || p.name == "rocketmq" { // their first response may have a single message
 		messages = 1
 	}
+	conn := c.connect(portNamed("native"), 1)[0]
+	publish, err := conn.encodePublish("backlog", filler[:3*mib/messages])
+	check(c.t, err)
 	for range messages {
-		check(c.t, c.user(listeners[0], 0, plainDial).publish(c.ctx, "backlog", filler[:3*mib/messages]))
+		check(c.t, store(conn, publish))
 	}
-	beginBacklogs(c, p, "backlog", n)
-	c.passMessage(listeners[0], "quiet", 1000)
 }
 
-// beginBacklogs has n consumers, each with its own group, begin to read a topic.
-func beginBacklogs(c *container, p port, topic string, n int) {
+// pausedConsumers has n consumers each ask for the backlog, and stop reading. Other clients must still be served.
+func pausedConsumers(c *container, p port, n int) {
+	storeBacklog(c, p)
+	// Consumers that arrive at once would share a budget, and get smaller responses.
+	beginBacklogs(c, p, []string{"backlog"}, n, 8*time.Second)
+	c.passMessage(listeners[0], "quiet", 1000)
+	check(c.t, c.user(listeners[0], 0, plainDial).publish(c.ctx, "quiet", filler[:15_000_000]))
+}
+
+// fewPausedConsumers has n consumers pause one after another. They fit, so none may be refused. Then producers arrive.
+func fewPausedConsumers(c *container, p port, n int) {
+	storeBacklog(c, p)
+	for i := range n {
+		group := c.createGroup(p.listener, "backlog", i)
+		if err := c.connect(p, 1)[0].beginBacklog("backlog", group, 1); err != nil {
+			c.t.Fatalf("consumer %d: %v", i, err)
+		}
+		time.Sleep(100 * time.Millisecond) // for the rest of the response
+	}
+	pipeliningProducers(c, portNamed("kafka"), 150)
+}
+
+// beginBacklogs has n consumers, each with its own group, begin to read one of the topics. Each waits up to headStart
+// for the previous one to be served.
+func beginBacklogs(c *container, p port, topics []string, n int, headStart time.Duration) {
 	groups := make([]string, n)
 	for i := range groups {
-		groups[i] = c.createGroup(p.listener, topic, i)
+		groups[i] = c.createGroup(p.listener, topics[i%len(topics)], i)
 	}
 	for i, conn := range c.connect(p, n) {
 		begun := make(chan bool, 1)
-		c.members.Go(func() { begun <- c.record(conn.beginBacklog(topic, groups[i])) })
-		// Consumers that arrive at once would share a budget, and get smaller responses.
+		c.members.Go(func() { begun <- c.record(conn.beginBacklog(topics[i%len(topics)], groups[i], 1)) })
 		select {
 		case <-begun:
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(headStart):
+			headStart /= 4 // the broker is probably delaying them
 		}
 	}
 	c.awaitResponses(1)
