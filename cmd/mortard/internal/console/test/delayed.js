@@ -1,4 +1,5 @@
-// A queue's delayed jobs. TestInteropConsole_FindsAndCancelsADelayedJob prepares them and sets the environment.
+// A queue's delayed jobs, and pages whose responses are made up. TestInteropConsole_FindsAndCancelsADelayedJob
+// prepares the jobs and sets the environment.
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
@@ -72,7 +73,63 @@ async function cancelWithTheAdminGrant() {
   await rowOf("invoice-10").waitFor(); // the next job has moved up
 }
 
+// Among very many jobs, a search has several empty pages, which look alike.
+async function searchThroughEmptyPages() {
+  const { page, list, press, rowOf } = await visit("reader");
+  const emptyPages = 5;
+  await page.route((url) => url.searchParams.get("match") === "invoice-200", (route) => {
+    const from = Number(new URL(route.request().url()).searchParams.get("from"));
+    return from < emptyPages ? route.fulfill({ json: { delayed: [], next: from + 1 } }) : route.continue();
+  });
+  await list.getByLabel("Exact id or key").fill("invoice-200");
+  await press("Find");
+  await list.getByText("None so far").waitFor();
+  for (let turn = 0; turn < emptyPages; turn++) {
+    const next = await list.getByRole("button", { name: "Next" }).elementHandle();
+    await next.evaluate((button) => button.onclick()); // unlike a click, this waits until the page is shown
+  }
+  await rowOf("invoice-200").waitFor();
+}
+
+async function renderTheSameMarkupTwice() {
+  const { page } = await visit("reader");
+  const got = await page.evaluate(async () => {
+    const { h, render, stateful } = await import("/ui/js/dom.js");
+    const parent = h("div", {});
+    const calls = [];
+    const first = h("input", { oninput: () => calls.push("old"), onchange: () => calls.push("removed") });
+    render(parent, first);
+    render(parent, h("input", { oninput: () => calls.push("new") }));
+    for (const type of ["input", "change"]) first.dispatchEvent(new Event(type));
+    const kept = parent.contains(first);
+    const [older, newer] = [stateful(h("p", {})), stateful(h("p", {}))];
+    render(parent, older);
+    render(parent, newer);
+    return { calls, kept, replaced: parent.contains(newer) };
+  });
+  assert.deepEqual(got, { calls: ["new"], kept: true, replaced: true });
+}
+
+async function listTheFullestBudgetFirst() {
+  const { page, list, look } = await visit("root");
+  await list.waitFor();
+  await page.route("**/api/v1/memory*", async (route) => {
+    const json = await (await route.fetch()).json();
+    const named = (/** @type {string} */ name) => json.budgets.find((budget) => budget.name === name);
+    Object.assign(named("publish_queue_0"), { used_bytes: 9, limit_bytes: 10 });
+    Object.assign(named("client_output"), { used_bytes: 500, limit_bytes: 1000 });
+    await route.fulfill({ json });
+  });
+  await page.getByRole("link", { name: "Memory" }).click();
+  await page.getByRole("row").nth(1).getByText("Publishes that wait for this shard").waitFor();
+  await page.getByRole("row").nth(2).getByText("client_output").waitFor();
+  await look("memory");
+}
+
 try {
+  await searchThroughEmptyPages();
+  await renderTheSameMarkupTwice();
+  await listTheFullestBudgetFirst();
   await pageThroughWithoutTheGrantToCancel();
   await findAndCancelWithThePublishGrant();
   await cancelWithTheAdminGrant();

@@ -1,7 +1,7 @@
 // Shows messages' keys, values and properties.
 
 import { path } from "./api.js";
-import { badge, button, facts, h, link, muted, row, table } from "./dom.js";
+import { badge, button, facts, h, link, muted, row, stateful, table } from "./dom.js";
 import { bytes, count, plural, preciseTime } from "./format.js";
 import { dialog } from "./forms.js";
 import { formatJSON } from "./json.js";
@@ -128,7 +128,7 @@ export const errorView = (error, options = { length: Infinity }) => !!error && h
  * @param {string} value
  */
 function valueView(value) {
-  const text = h("pre", { tabIndex: 0, ariaLabel: "Value" });
+  const text = stateful(h("pre", { tabIndex: 0, ariaLabel: "Value" }));
   const json = value.length <= valueLength && formatJSON(value);
   let raw = true;
   const flip = () => {

@@ -40,8 +40,39 @@ function inUse(element) {
 /** The timers of delayed updates. @type {WeakMap<HTMLElement, number>} */
 const delayed = new WeakMap();
 
+/** The names of the properties that hold event handlers. */
+const handlerNames = Object.keys(HTMLElement.prototype).filter((name) => name.startsWith("on"));
+
 /**
- * Replaces an element's children unless they are unchanged, and keeps the keyboard focus and the scroll positions.
+ * Gives the descendants of an element the handlers of their counterparts in a tree with the same markup.
+ * @param {HTMLElement} from
+ * @param {HTMLElement} to
+ */
+function copyHandlers(from, to) {
+  const targets = to.querySelectorAll("*");
+  from.querySelectorAll("*").forEach((source, i) => {
+    for (const name of handlerNames) {
+      const handler = Reflect.get(source, name);
+      if (handler !== Reflect.get(targets[i], name)) Reflect.set(targets[i], name, handler);
+    }
+  });
+}
+
+let statefulCount = 0;
+
+/**
+ * Marks an element that its own handlers or timers change, so that render never keeps an older one in its place.
+ * @template {HTMLElement} T
+ * @param {T} element
+ */
+export function stateful(element) {
+  element.dataset.instance = String(++statefulCount);
+  return element;
+}
+
+/**
+ * Replaces an element's children, and keeps the keyboard focus and the scroll positions. If the markup is unchanged,
+ * it keeps the children and replaces only their handlers, which may refer to data that the markup does not show.
  * @param {HTMLElement} element
  * @param {...Child} children
  */
@@ -52,7 +83,10 @@ export function render(element, ...children) {
     return;
   }
   const next = h("div", {}, ...children);
-  if (next.innerHTML === element.innerHTML) return;
+  if (next.innerHTML === element.innerHTML) {
+    copyHandlers(next, element);
+    return;
+  }
   const controls = () => [.../** @type {NodeListOf<HTMLElement>} */ (element.querySelectorAll("a, button, input, select"))];
   const focused = controls().findIndex((control) => control === document.activeElement);
   const scrolled = [...element.querySelectorAll(".scroll")].map((area) => [area.scrollLeft, area.scrollTop]);

@@ -1,7 +1,7 @@
 // Parts of a page that load from the API and refresh themselves.
 
 import { get } from "./api.js";
-import { button, card, empty, failure, h, muted, notice, remember, render, row, stack } from "./dom.js";
+import { button, card, empty, failure, h, muted, notice, remember, render, row, stack, stateful } from "./dom.js";
 import { count } from "./format.js";
 import { input, select } from "./forms.js";
 
@@ -45,7 +45,7 @@ export function live(signal, load, { once, every = () => (once ? undefined : ref
     }
   }
   refresh();
-  return Object.assign(stack(problem, content), { refresh });
+  return Object.assign(stateful(stack(problem, content)), { refresh });
 }
 
 /** @param {boolean | undefined} stale */

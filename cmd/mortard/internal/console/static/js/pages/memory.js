@@ -1,5 +1,6 @@
 import { get } from "../api.js";
-import { badge, card, facts, heading, muted, notice, row, share, table } from "../dom.js";
+import { explainBudget } from "../budgets.js";
+import { badge, card, facts, h, heading, muted, notice, row, share, table } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { live } from "../live.js";
 import { nodeChoice } from "../node-choice.js";
@@ -30,10 +31,20 @@ export function memoryPage({ query, signal }) {
   ];
 }
 
+/** @param {Budget} b */
+const usedFraction = (b) => b.used_bytes / Math.max(b.limit_bytes, 1);
+
+/**
+ * @param {Budget} a
+ * @param {Budget} b
+ */
+const fullestFirst = (a, b) => Number(!!b.full) - Number(!!a.full) || usedFraction(b) - usedFraction(a);
+
 /** @param {Budget[]} budgets */
-const budgetTable = (budgets) => table(budgets, {
-  Budget: (b) => row(b.name, b.full && badge("Full", "warn")),
-  "#Used": (b) => share(bytes(b.used_bytes), Math.min(b.used_bytes / b.limit_bytes, 1)),
+const budgetTable = (budgets) => table(budgets.toSorted(fullestFirst), {
+  Budget: (b) => h("div", {}, row(b.name, b.full && badge("Full", "warn")),
+    h("div", { className: "muted explanation" }, explainBudget(b.name))),
+  "#Used": (b) => share(bytes(b.used_bytes), Math.min(usedFraction(b), 1)),
   "#Limit": (b) => bytes(b.limit_bytes),
   "#Waiting": (b) => count(b.waiting),
   "#Waits": (b) => count(b.waits),
