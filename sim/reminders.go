@@ -69,6 +69,9 @@ func runReminders(w *world) {
 	l.addGroup(auditGroup, false, "", l.audit)
 	l.drain()
 	l.rules.checkEnd(s.groups)
+	if w.failed == "" {
+		plannedCancels{l}.run()
+	}
 	s.stopGroups()
 	w.run(w.now+time.Second, nil) // the followers hear of the last commits
 	for _, h := range w.hosts {
@@ -154,11 +157,15 @@ func (l *reminderLoad) addReminders() {
 	}
 }
 
-// publish repeats a PUB_ONCE until it is confirmed.
+// publish publishes reminders, unless the load has ended.
 func (l *reminderLoad) publish(list []*reminder) {
-	if l.s.quiet {
-		return
+	if !l.s.quiet {
+		l.publishUntilConfirmed(list)
 	}
+}
+
+// publishUntilConfirmed repeats a PUB_ONCE until it is confirmed.
+func (l *reminderLoad) publishUntilConfirmed(list []*reminder) {
 	m := protocol.PubOnce{TopicID: uint32(l.s.topic), Partition: list[0].partition}
 	for _, r := range list {
 		value := binary.BigEndian.AppendUint16(nil, uint16(r.index))
@@ -249,15 +256,19 @@ func (l *reminderLoad) cancel(r *reminder, seq uint64) {
 func (l *reminderLoad) resetGroup() {
 	g := l.s.groups[l.w.rng.IntN(len(l.s.groups))]
 	l.rules.queueWasReset = l.rules.queueWasReset || g.isShared()
-	m := protocol.Declare{
-		Topic: []byte(topicName), Group: []byte(g.name), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
-		Reset: protocol.Reset{Partition: protocol.AnyPartition, Options: protocol.ResetForce},
-	}
-	l.ask(protocol.OpDeclare, m.AppendFrame(nil), func(_ []byte, err error, _ sending) {
+	l.ask(protocol.OpDeclare, resetFrame(g, protocol.ResetEarliest), func(_ []byte, err error, _ sending) {
 		if err == nil {
 			l.w.count(remindersReset)
 		}
 	})
+}
+
+func resetFrame(g *group, to protocol.ResetTo) []byte {
+	m := protocol.Declare{
+		Topic: []byte(topicName), Group: []byte(g.name), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
+		Reset: protocol.Reset{To: to, Partition: protocol.AnyPartition, Options: protocol.ResetForce},
+	}
+	return m.AppendFrame(nil)
 }
 
 // work runs a reminder, which fails as often as it is meant to.

@@ -133,14 +133,21 @@ func (x *reminderRules) checkNotSentLater(c *reminderCopy) {
 	}
 }
 
-func (x *reminderRules) delivered(worker *consumer, m *protocol.Msg, sent sending) (*reminder, *lease) {
-	sent.epoch = replica.Epoch(m.DeliveryID >> deliveryCounterBits) // see consumer.message
+// received checks a delivery to any group.
+func (x *reminderRules) received(worker *consumer, m *protocol.Msg, sent sending) *reminderCopy {
 	c := x.copyAt(x.reminders[binary.BigEndian.Uint16(m.Value)], m.Sequence)
 	c.receivedBy[worker.g.name] = true
 	if sent.at > c.lastSent.at {
 		c.lastSent = sent
 	}
 	x.checkNotSentLater(c)
+	return c
+}
+
+// delivered is received that also checks the leases of the first work queue.
+func (x *reminderRules) delivered(worker *consumer, m *protocol.Msg, sent sending) (*reminder, *lease) {
+	sent.epoch = replica.Epoch(m.DeliveryID >> deliveryCounterBits) // see consumer.message
+	c := x.received(worker, m, sent)
 	held := &lease{holder: worker, session: worker.s, sent: sent}
 	if worker.g.isShared() {
 		c.queueLease = held

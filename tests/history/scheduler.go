@@ -21,19 +21,21 @@ const (
 	// One in cancelEvery jobs is cancelled. Half of those are delayed by reminderDelay.
 	cancelEvery   = 5
 	reminderDelay = 2 * time.Second
+	// In the first set they are delayed by farDelay, so that a prompt cancellation must succeed.
+	farDelay = 8 * time.Second
 )
 
 // scheduler has two clients race to publish each job of a jobQueue, and a third cancel some of them.
 type scheduler struct {
 	run      *run
 	kept     []client.Record // the jobs that it does not try to cancel
-	unwanted chan check.QueuedJob
+	unwanted chan check.Cancel
 	stopping atomic.Bool
 	done     chan struct{}
 }
 
 func newScheduler(r *run) *scheduler {
-	return &scheduler{run: r, unwanted: make(chan check.QueuedJob, maxSets*jobsPerSet), done: make(chan struct{})}
+	return &scheduler{run: r, unwanted: make(chan check.Cancel, maxSets*jobsPerSet), done: make(chan struct{})}
 }
 
 func (s *scheduler) newClient() *followerClient {
@@ -75,9 +77,10 @@ func (s *scheduler) finish(ctx context.Context) error {
 
 func (s *scheduler) publishSet(ctx context.Context, first, second *followerClient, set int) {
 	jobs := make([]client.Record, jobsPerSet)
+	began, delay := s.run.rec.now(), max(reminderDelay, when(set == 0, farDelay))
 	for i := range jobs {
 		jobs[i] = client.Record{
-			Value: []byte(when(set%2 == 1, slowJob)), Delay: when(i%(2*cancelEvery) == cancelEvery, reminderDelay),
+			Value: []byte(when(set%2 == 1, slowJob)), Delay: when(i%(2*cancelEvery) == cancelEvery, delay),
 			Properties: client.Properties{ID: fmt.Sprintf("j%d.%d", set, i)},
 		}
 	}
@@ -87,7 +90,7 @@ func (s *scheduler) publishSet(ctx context.Context, first, second *followerClien
 	racing.Wait()
 	for i, j := range confirmed {
 		if i%cancelEvery == 0 {
-			s.unwanted <- j
+			s.unwanted <- check.Cancel{QueuedJob: j, NotBefore: began + jobs[i].Delay}
 		} else {
 			s.kept = append(s.kept, jobs[i])
 		}
@@ -115,19 +118,21 @@ func (s *scheduler) publish(ctx context.Context, c *followerClient, jobs []clien
 func (s *scheduler) cancelUnwanted(ctx context.Context) {
 	c := s.newClient()
 	defer c.close()
-	for j := range s.unwanted {
-		c.insist(ctx, func(c *client.Client) error { return s.cancel(ctx, c, j) })
+	for request := range s.unwanted {
+		request.Asked = s.run.rec.now()
+		c.insist(ctx, func(c *client.Client) error { return s.cancel(ctx, c, request) })
 	}
 }
 
 // cancel names a job by its id, and every other one by its position too. An error means that the outcome is unknown.
-func (s *scheduler) cancel(ctx context.Context, c *client.Client, j check.QueuedJob) error {
+func (s *scheduler) cancel(ctx context.Context, c *client.Client, request check.Cancel) error {
+	j := request.QueuedJob
 	target := client.CancelTarget{ID: j.ID}
 	if j.At.Sequence%2 == 0 {
 		target.Partition, target.Sequence = uint16(j.At.Partition), j.At.Sequence
 	}
 	_, err := c.Cancel(ctx, queueTopic, target)
-	request := check.Cancel{QueuedJob: j, Refused: err != nil, Told: s.run.rec.now()}
+	request.Refused, request.Told = err != nil, s.run.rec.now()
 	switch {
 	case err == nil:
 		s.run.count(cancelledJobs, 1)

@@ -10,7 +10,8 @@ import (
 const (
 	// Once is the rule that an id is stored once, where every publish of it was confirmed.
 	Once Rule = "once"
-	// Cancelled is the rule that no group starts a job after its cancellation, and that each runs all others.
+	// Cancelled is the rule that no group starts a job after its cancellation, and that each runs all others. A running
+	// job cannot be cancelled, and one that is far from due always can.
 	Cancelled Rule = "cancelled"
 	// OverLimit is the rule that a work queue keeps its limits.
 	OverLimit Rule = "over-limit"
@@ -38,7 +39,8 @@ type QueuedJob struct {
 type Cancel struct {
 	QueuedJob
 	Refused bool
-	Told    Time
+	// Asked precedes the first attempt. The job is not due before NotBefore.
+	Asked, Told, NotBefore Time
 }
 
 // QueueRun is a call of a handler.
@@ -53,6 +55,8 @@ const (
 	rateBurst = 100 * time.Millisecond
 	// startDelay is how long before its handler a delivery may have been made, unless a stall was measured.
 	startDelay = time.Second
+	// farFromDue is how long before its due time a job can always be cancelled.
+	farFromDue = 5 * time.Second
 )
 
 func (c *checker) checkQueue() {
@@ -99,6 +103,13 @@ func (c *checker) checkCancels(cancelled map[string]Cancel) {
 		ranIn[r.ID] = append(ranIn[r.ID], r.Group)
 		if request, ok := cancelled[r.ID]; ok && request.At == r.At && r.From > request.Told {
 			c.report(Cancelled, "job %s started in %s at %v, but was cancelled by %v", r.ID, r.Group, r.From, request.Told)
+		} else if ok && request.At == r.At {
+			c.checkNotRunning(r, request)
+		}
+	}
+	for _, request := range c.Queue.Cancels {
+		if request.Refused && request.Told+farFromDue < request.NotBefore {
+			c.report(Cancelled, "job %s kept at %v, but is not due before %v", request.ID, request.Told, request.NotBefore)
 		}
 	}
 	for _, j := range c.Queue.Log {
@@ -107,6 +118,20 @@ func (c *checker) checkCancels(cancelled map[string]Cancel) {
 				c.report(Cancelled, "job %s skipped by %s, although it is not cancelled", j.ID, group)
 			}
 		}
+	}
+}
+
+// checkNotRunning reports a handler that ran throughout the successful cancellation of its job. A transfer of
+// leadership is no excuse.
+func (c *checker) checkNotRunning(r QueueRun, request Cancel) {
+	if r.From > request.Asked || r.To < request.Told {
+		return
+	}
+	disturbed := slices.ContainsFunc(c.Disturbances, func(d Disturbance) bool {
+		return d.Group == "" && d.From <= request.Told && d.To >= r.From-startDelay && c.unplanned(d)
+	})
+	if !c.excuse(outlivedLease, disturbed) {
+		c.report(Cancelled, "job %s running in %s from %v, but was cancelled by %v", r.ID, r.Group, r.From, request.Told)
 	}
 }
 

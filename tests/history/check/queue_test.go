@@ -15,7 +15,10 @@ func queueHistory() *History {
 		q.Log, q.Confirmed = append(q.Log, j), append(q.Confirmed, j, j)
 		q.Runs = append(q.Runs, QueueRun{j, "g", from, from + time.Second})
 	}
-	q.Runs, q.Cancels = q.Runs[:9], []Cancel{{q.Log[0], true, time.Second}, {q.Log[9], false, time.Minute}}
+	q.Runs, q.Cancels = q.Runs[:9], []Cancel{
+		{QueuedJob: q.Log[0], Refused: true, Told: time.Second},
+		{QueuedJob: q.Log[9], Asked: 59 * time.Second, Told: time.Minute},
+	}
 	return &History{Queue: q}
 }
 
@@ -25,6 +28,12 @@ func TestQueue_EachRuleFiresBeyondItsBounds(t *testing.T) {
 	}
 	runCancelled := func(at Time) func(*History) {
 		return func(h *History) { h.Queue.Runs = append(h.Queue.Runs, QueueRun{h.Queue.Log[9], "g", at, at}) }
+	}
+	cancelRunning := func(end Time, disturbances ...Disturbance) func(*History) {
+		return func(h *History) {
+			h.Queue.Runs = append(h.Queue.Runs, QueueRun{h.Queue.Log[9], "g", 50 * time.Second, end})
+			h.Disturbances = disturbances
+		}
 	}
 	overlap := func(d Disturbance) func(*History) {
 		return func(h *History) {
@@ -50,6 +59,13 @@ func TestQueue_EachRuleFiresBeyondItsBounds(t *testing.T) {
 		{func(h *History) { h.Queue.Confirmed[19].At.Sequence++ }, "once: job j9 confirmed"},
 		{runCancelled(time.Minute + 1), "cancelled: job j9 started"},
 		{runCancelled(time.Minute - 1), ""},
+		{cancelRunning(time.Minute), "cancelled: job j9 running"},
+		{cancelRunning(time.Minute - 1), ""},
+		{cancelRunning(time.Minute, Disturbance{To: time.Minute, Planned: true}), "cancelled: job j9 running"},
+		{cancelRunning(time.Minute, Disturbance{To: 48 * time.Second}), "cancelled: job j9 running"},
+		{cancelRunning(time.Minute, Disturbance{To: 49 * time.Second}), ""},
+		{func(h *History) { h.Queue.Cancels[0].NotBefore = 7 * time.Second }, "cancelled: job j0 kept"},
+		{func(h *History) { h.Queue.Cancels[0].NotBefore = 6 * time.Second }, ""},
 		{func(h *History) { h.Queue.Runs = h.Queue.Runs[1:] }, "cancelled: job j0 skipped"},
 		{overlap(Disturbance{To: 8 * time.Second}), "over-limit: job j1 overlaps"},
 		{overlap(Disturbance{From: 12 * time.Second, To: time.Minute}), "over-limit: job j1 overlaps"},
