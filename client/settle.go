@@ -31,8 +31,13 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 	mb := m.assignedPartition.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if !mb.dispatcher.isSharedGroup || !mb.acks.supportsLeaseDetach || !m.Active() {
+	if !mb.acks.supportsLeaseDetach || !m.Active() {
 		return
+	}
+	if mb.sub.connected {
+		// Most groups deliver the message again at once. Withdraw the credit of any Receive that has just ended, or the
+		// message would come back here, and the broker would forget that it is running.
+		mb.credit.returnOwedCredit()
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
 	// Also mark the request as a release. If it has to be repeated at a broker without DETACH, the message is then

@@ -185,7 +185,7 @@ func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
 		k, seq := parseMessageKey(key)
 		row, ok := decodeLeaseRow(value)
 		c := b.Cursor(k)
-		if !ok || c == nil || !c.openSet.opts.Shared || row.deadlineUnixMs <= wallMs {
+		if !ok || c == nil || !c.openSet.opts.Shared || row.isAdvisory() || row.deadlineUnixMs <= wallMs {
 			continue
 		}
 		state := waiting

@@ -27,6 +27,9 @@ type leaseRow struct {
 	token          LeaseToken
 }
 
+// isAdvisory reports whether the row belongs to AdvisoryLeases.
+func (r *leaseRow) isAdvisory() bool { return r.remainingMs == 0 }
+
 func (r *leaseRow) appendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.member)
 	dst = binary.BigEndian.AppendUint64(dst, r.deadlineUnixMs)
@@ -48,6 +51,11 @@ type queuedLeaseRow struct {
 	row      leaseRow
 }
 
+// appliesTo reports whether the row still describes e. An advisory lease outlasts the release of its message.
+func (s *queuedLeaseRow) appliesTo(e *openMessage) bool {
+	return e.deliveryID == s.delivery && (e.state == leased || (e.state == waiting && s.row.isAdvisory()))
+}
+
 // putSavedLeases writes the rows of the leases that have not ended meanwhile, and reports whether all of them fit.
 func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 	for i, s := range *list {
@@ -55,7 +63,7 @@ func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 			*list = dropFront(*list, i)
 			return false
 		}
-		if e := c.openSet.openEntry(s.seq); e != nil && e.state == leased && e.deliveryID == s.delivery {
+		if e := c.openSet.openEntry(s.seq); e != nil && s.appliesTo(e) {
 			w.putMessageRowHeader(LeaseTable, messageKeyOf(c.key, s.seq), leaseRowBytes)
 			w.buf = s.row.appendTo(w.buf)
 		}

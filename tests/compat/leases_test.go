@@ -42,6 +42,27 @@ func TestSavedLeases_KeepTheirKeysThroughUpgradeAndRollback(t *testing.T) {
 	})
 }
 
+// The release finds the advisory leases that the current version has saved. They must neither delay a job nor use an
+// attempt.
+func TestAdvisoryLeases_HoldNoJobBackAfterARollback(t *testing.T) {
+	forReleases(t, selected(with(feature.SavedLeases)), func(t *testing.T, release *version) {
+		d := release.deploy(t, standalone, release)
+		d.wantAPI(`PUT /topics/transfers {"partitions":1}`)
+		createQueue(d, "transfers", "queue", `"ordered":false`)
+		d.publishTransfer("alice", "running")
+		d.stopAll()
+		for _, next := range []*version{current, release, current} {
+			d.startAll(next)
+			d.takeOverHTTP("queue", "running")
+			d.takeOverHTTP("partitioned", "running")
+			d.stopAll()
+			if next == current {
+				d.wantTables(0, leaseTable)
+			}
+		}
+	})
+}
+
 func (d *deployment) publishTransfer(key, value string) {
 	d.wantAPI(fmt.Sprintf(`POST /topics/transfers/messages {"messages":[{"key":%q,"value":%q}]}`, key, value))
 }

@@ -45,9 +45,11 @@ func (rd *groupReader) waitIfNoLeaderLease() bool {
 
 // checkCancel returns why a partition's groups do not allow a message to be cancelled now, or nil. The error
 // texts name no group, because the publisher may lack the permission to see the groups.
-func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
+func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredMessage, wallMs uint64) *port.Refusal {
 	var retry *port.Refusal
 	groups, finished := 0, 0
+	// A group can be past a message that has never run, because of its start position, a reset or its tags.
+	mayHaveRun := !isFarFromDue(m, wallMs)
 	for _, rd := range readers {
 		done := rd.hasFinished(seq, m)
 		switch standing := ledger.OverridesOf(rd.cur).Standing(seq); {
@@ -58,7 +60,12 @@ func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredM
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
 			retry = port.NewRefusal(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
-		case !done && rd.earlierAttemptMayBeRunning(seq) && !isFarFromDue(m, rd.loop.wallMs):
+		case !done && rd.loop.advisoryLeaseSaver.mayBeRunning(rd, seq):
+			return port.NewRefusal(protocol.CodeMessageInFlight, "a consumer got the message before a restart or "+
+				"a change of leader and may be running it until its lease ends, so it was not cancelled")
+		case !done && mayHaveRun && rd.loop.advisoryLeaseSaver.uncommittedDetachCount > 0:
+			retry = port.NewRefusal(protocol.CodeBackpressure, "the leases of a stopping node are being stored: retry")
+		case !done && mayHaveRun && rd.earlierAttemptMayBeRunning(seq):
 			retry = port.NewRefusal(protocol.CodeBackpressure, "the leader has just changed or restarted, "+
 				"and a consumer may still be running the message: retry in a few seconds")
 		}
@@ -70,7 +77,7 @@ func checkCancel(readers []*groupReader, seq ledger.Sequence, m *logread.StoredM
 			finished++
 		}
 	}
-	if retry == nil && groups > 0 && finished == groups {
+	if retry == nil && mayHaveRun && groups > 0 && finished == groups {
 		return port.NewRefusal(protocol.CodeMessageFinished, "")
 	}
 	return retry
@@ -115,5 +122,6 @@ func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 // isFarFromDue reports whether a message is due so far in the future that no earlier leader can have delivered it,
 // even with a clock that was slightly ahead.
 func isFarFromDue(m *logread.StoredMessage, wallMs uint64) bool {
-	return m.StoredAtMs <= wallMs && m.DueMs() > wallMs+clockSetBackToleranceMs
+	latestMs := wallMs + clockSetBackToleranceMs
+	return m.StoredAtMs <= latestMs && m.DueMs() > latestMs
 }

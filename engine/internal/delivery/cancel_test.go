@@ -240,3 +240,33 @@ func TestCancel_TheJobIsAtOnceNoLongerTheOldest(t *testing.T) {
 	}
 	r.wantOldestDue(2, 20*time.Second, false)
 }
+
+func TestCancel_AJobThatIsFarFromDueCanBeReplacedAfterEveryGroupHasPassedIt(t *testing.T) {
+	for name, pass := range map[string]func(*onceRig){
+		"reset to the end": func(r *onceRig) {
+			to := protocol.Reset{Partition: protocol.AnyPartition, To: protocol.ResetLatest}
+			r.s.ResetGroup(jobsGroup, to, func([]protocol.ResetPosition, error) {})
+		},
+		"created at the end": func(r *onceRig) {
+			r.apply(&metadata.GroupDeleted{Group: jobsGroup})
+			r.s.OnGroupDeleted(jobsGroup)
+			r.addGroup(jobsGroup+1, protocol.StartLatest)
+		},
+		"another tag": func(r *onceRig) {
+			r.reconfigure(metadata.GroupSettings{Shared: true, Tags: []string{"other"}})
+			r.workers(1, 16)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newOnceRig(t, plainQueue)
+			r.publishOnce("soon", 4*time.Second, storedAs(1))
+			r.publishOnce("later", 7*time.Second, storedAs(2))
+			pass(r)
+			r.pass(0)
+			r.pass(time.Second)
+			r.cancel("soon", 0, protocol.CodeMessageFinished)
+			r.cancel("later", 0, nil)
+			r.publishOnce("later", 0, storedAs(3))
+		})
+	}
+}

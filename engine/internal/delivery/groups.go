@@ -267,7 +267,7 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	g.cursorOptions, g.handoverTimeout, g.paused, g.filter =
 		&opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	g.limitsInFlight = gs.Shared && gs.MaxInFlight > 0
-	if g.savesLeases() {
+	if gs.Shared {
 		s.mayHaveLeasesToSave.Store(true)
 	}
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())

@@ -58,7 +58,7 @@ func (h jobsHost) IsQuarantined(p *logread.Partition) bool {
 }
 
 func (h jobsHost) CheckCancel(p *logread.Partition, seq ledger.Sequence, m *logread.StoredMessage) *port.Refusal {
-	return checkCancel(h.readersOf(p), seq, m)
+	return checkCancel(h.readersOf(p), seq, m, h.loop.wallMs)
 }
 
 func (h jobsHost) SkipIfWaiting(p *logread.Partition, seq ledger.Sequence) {

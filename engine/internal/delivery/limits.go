@@ -145,6 +145,16 @@ func (l *queueLimiter) endReservation(reserved, used uint32) {
 	}
 }
 
+// refundToken gives back the token of a job that its member has released without starting it. The next refill drops
+// what exceeds the bucket's capacity, so refunds allow no larger burst.
+func (l *queueLimiter) refundToken() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.bucket.perMinute > 0 {
+		l.bucket.scaledTokens += unitsPerToken
+	}
+}
+
 // allowsOrSetsTimer reports whether a delivery may start. If the rate limit forbids it, a timer is set on loop d that
 // wakes a member of q when the next token is available.
 func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {

@@ -48,6 +48,34 @@ func TestLimits_AnIdleQueueSavesATenthOfASecond(t *testing.T) {
 	}
 }
 
+func TestLimits_AReleasedJobUsesNoneOfTheRate(t *testing.T) {
+	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxRatePerMinute: 60})
+	w := r.workers(1, 100)[0]
+	w.sub.WantsLeaseFrames = true
+	release := func(job protocol.Msg) {
+		m := protocol.Nack{
+			SubscriptionID: job.SubscriptionID, TopicID: rigTopic, Sequence: job.Sequence, DeliveryID: job.DeliveryID,
+			Flags: protocol.NackFlagRelease,
+		}
+		w.send(protocol.OpNack, m.AppendFrame(nil))
+		r.settle(0)
+	}
+	r.publishN(0, 10, 1)
+	r.advanceTime(time.Second)
+	first := w.wantAttempt(1)
+	release(first)
+	second := w.wantAttempt(1)
+	release(first) // that delivery has ended
+	w.want(0)
+
+	w.credit(w.sub, protocol.CreditSet, 0, 0)
+	r.advanceTime(time.Second)
+	release(second) // the bucket is full
+	w.credit(w.sub, protocol.CreditSet, 100, 1<<20)
+	r.settle(0)
+	w.want(1)
+}
+
 func TestLimits_AChangeAppliesAtOnceAndCountsWhatIsRunning(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true})
 	w := r.workers(1, 100)[0]

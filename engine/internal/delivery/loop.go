@@ -47,6 +47,7 @@ type Loop struct {
 	deadLetterWriter     *dlq.Writer
 	orderingKeyReader    orderingKeyReader
 	leaseSaver           leaseSaver
+	advisoryLeaseSaver   advisoryLeaseSaver
 	delayScheduler       delayScheduler
 	ageSweeper           ageSweeper
 	lagSampler           lagSampler
@@ -162,6 +163,7 @@ func newLoop(s *Service, journal int) *Loop {
 		clock: &d.turnTime, deliveryIDIssuer: &d.deliveryIDIssuer, expander: &d.batchExpander,
 	}
 	d.leaseSaver = leaseSaver{d}
+	d.advisoryLeaseSaver = advisoryLeaseSaver{loop: d}
 	limits := defaultDelayLimits
 	if cfg.UsesTestLimits {
 		limits = tinyDelayLimits

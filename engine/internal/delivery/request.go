@@ -189,9 +189,15 @@ func (d *Loop) onNack(r *Request) {
 	case !rd.authorizeAndSelectConsumer(con):
 	case detach && d.leaseSaver.canSaveLeasesOf(rd):
 		verdict = d.leaseSaver.detachLeaseFromMember(rd, m)
-	case release, detach:
+	case detach:
+		verdict = d.advisoryLeaseSaver.detach(rd, m)
+	case release:
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wakeReader(rd)
+		if q := con.workQueue; verdict == ledger.Released && q != nil && q.limiter != nil {
+			q.limiter.refundToken()
+			d.wakeNextMember(q)
+		}
 	default:
 		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.leaseNow)
 	}

@@ -18,9 +18,9 @@ type leaseSaver struct{ loop *Loop }
 // savesLeases reports whether the group has order per key or a limit on its jobs in flight.
 func (g *groupDelivery) savesLeases() bool { return g.cursorOptions.ByKey || g.limitsInFlight }
 
-// SaveLeases writes the leases of such groups to the ledger, for the next leader or the next start. Call it after
-// BeginShutdown or after a handover has begun, when those groups no longer deliver. done is called, on any goroutine,
-// when the records are committed or cannot be. Any goroutine may call SaveLeases.
+// SaveLeases writes the leases of such groups to the ledger, and the advisory leases of others, for the next leader or
+// the next start. Call it after BeginShutdown or after a handover has begun, when those groups no longer deliver. done
+// is called, on any goroutine, when the records are committed or cannot be. Any goroutine may call SaveLeases.
 func (s *Service) SaveLeases(done func(error)) {
 	if !s.mayHaveLeasesToSave.Load() {
 		done(nil)
@@ -78,7 +78,7 @@ func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
 }
 
 func (k leaseSaver) saveAll(done func(error)) {
-	d, saved := k.loop, 0
+	d, saved := k.loop, k.loop.advisoryLeaseSaver.saveAll()
 	for _, cur := range d.ledger.stateMachine.Cursors() {
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
 			d.service.state.servesConsumers() {
@@ -105,8 +105,11 @@ func (k leaseSaver) saveAll(done func(error)) {
 // the node is stopping or handing over, saveAll may have run already. The lease is then saved here, and the response
 // waits for that commit.
 func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
-	if !k.loop.service.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
+	if !k.loop.service.isStoppingOrHandingOver() {
 		return ledger.Renewed
+	}
+	if !k.canSaveLeasesOf(rd) {
+		return k.loop.advisoryLeaseSaver.saveRenewed(rd, seq)
 	}
 	member, _ := rd.cur.Holder(seq)
 	grace := k.graceOf(rd.group, member)

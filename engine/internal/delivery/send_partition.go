@@ -47,6 +47,7 @@ func (t *partitionTurn) begin(most uint32, budget *int) (why stopReason, ok bool
 	switch {
 	case rd.beingRevoked, rd.group.paused, rd.loop.ledger.fatalErr != nil,
 		rd.group.cursorOptions.ByKey && rd.waitIfHandoverActive(),
+		d.advisoryLeaseSaver.waitIfStopping(rd),
 		rd.needsLeaderLease() && rd.waitIfNoLeaderLease():
 		return stopNothingToSend, false
 	}

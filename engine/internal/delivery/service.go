@@ -120,7 +120,7 @@ type Service struct {
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
 	stopping               atomic.Bool
-	mayHaveLeasesToSave    atomic.Bool // savesLeases has been true for some group
+	mayHaveLeasesToSave    atomic.Bool // there has been a work queue, or a member that is a gateway
 	bulkSendUntil          atomic.Int64
 }
 

@@ -88,6 +88,9 @@ func (s *Service) OpenSub(sub *Subscription) {
 		return
 	}
 	g.members[sub.Member], sub.consumer.isProxy = sub.consumer, sub.IsProxy
+	if sub.HostedByGateway {
+		s.mayHaveLeasesToSave.Store(true)
+	}
 	if !sub.ResumesLeases {
 		g.disconnectedMembers.finishResuming(sub.Member)
 	}

@@ -15,7 +15,8 @@ import (
 
 // A node that stops detaches the leases of its receipts, and the leader keeps those of queues with order per key or
 // a limit on the jobs in flight. Any node can then settle such a receipt without knowing it: the handle ends with the
-// message's position, and the lease's token is a hash of the handle and its owner's login.
+// message's position, and the lease's token is a hash of the handle and its owner's login. In other groups the
+// leader only notes each deadline, and refuses to cancel the message before it.
 
 // detachTimeout bounds the wait for the leader to commit detached leases.
 const detachTimeout = 3 * time.Second

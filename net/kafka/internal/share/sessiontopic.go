@@ -35,6 +35,10 @@ type sessionTopic struct {
 	lockTimeout time.Duration
 	// settingsReadAt is when the queue's settings were last read, and lastSentAt when the client last got records.
 	settingsReadAt, lastSentAt time.Time
+	// limitsRate is set if the work queue has a rate limit. askedAt is when a fetch last stopped waiting for it beside
+	// other topics.
+	limitsRate bool
+	askedAt    time.Time
 	// meanRecordBytes is the mean encoded size of the records that were last received from the queue.
 	meanRecordBytes int
 	retryLimiter    retryLimiter
@@ -101,6 +105,7 @@ func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration)
 	if s, err := q.settings(f.topic.Name); err == nil {
 		f.lockTimeout, f.settingsReadAt = cmp.Or(s.Lease, defaultLease), time.Now()
 		f.retryLimiter.maxAttempts = q.maxAttempts(f.topic.Name, &s)
+		f.limitsRate = s.MaxRatePerMinute > 0
 		if f.worker != nil {
 			f.worker.SetLimited(s.Limited())
 		}
@@ -139,6 +144,21 @@ func (h *topicRecords) receive(ctx context.Context, n int) int {
 	return len(h.records) - before
 }
 
+// receiveBesideOthers is receive for one of several topics. first ends when any of them has records.
+//
+// A queue with a rate limit cannot make up for a fetch in which a busy topic was faster, so it gets time to respond. That
+// time is a small part of the client's own pause between fetches, so it hardly slows the busy topic.
+func (h *topicRecords) receiveBesideOthers(ctx, first context.Context, n int) {
+	const pauseDivisor, maxWait = 10, 20 * time.Millisecond
+	deadline := time.Now().Add(min(time.Since(h.askedAt)/pauseDivisor, maxWait))
+	if h.receive(first, n) == 0 && h.err == nil && h.limitsRate && time.Now().Before(deadline) {
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		h.receive(ctx, n)
+	}
+	h.askedAt = time.Now()
+}
+
 // receiveAny waits until at least one of the topics has records. If it asked each topic for all the records that the
 // client wants, most would have to be returned. So it first asks each topic for an equal part. It then asks the topics
 // that delivered their whole part for the remainder.
@@ -158,7 +178,7 @@ func receiveAny(ctx context.Context, all []*topicRecords, maxRecords int) {
 	var receiving sync.WaitGroup
 	for _, h := range all {
 		receiving.Go(func() {
-			h.receive(first, part)
+			h.receiveBesideOthers(ctx, first, part)
 			cancel()
 		})
 	}
