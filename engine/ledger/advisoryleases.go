@@ -1,6 +1,9 @@
 package ledger
 
-import "time"
+import (
+	"iter"
+	"time"
+)
 
 // AdvisoryLeases records which messages of a cursor may still be running after a planned stop or change of leader.
 // Unlike a saved lease, an advisory one does not keep its message from being delivered again, which ends it.
@@ -52,4 +55,21 @@ func (a AdvisoryLeases) Save(seq Sequence, member uint64, left time.Duration) bo
 func (a AdvisoryLeases) Holder(seq Sequence) (member uint64, ok bool) {
 	row, ok := a.cursor.book.savedLeaseRows().find(a.cursor.key, seq)
 	return row.member, ok && row.isAdvisory() && a.wallMs < row.deadlineUnixMs
+}
+
+// AllAdvisoryLeases yields the advisory leases of b that have not expired, each with the time that it has left.
+func AllAdvisoryLeases(b *Book, wallMs uint64) iter.Seq2[RestoredLease, time.Duration] {
+	return func(yield func(RestoredLease, time.Duration) bool) {
+		for key, value := range b.savedLeaseRows().All() {
+			row, ok := decodeLeaseRow(value)
+			if !ok || !row.isAdvisory() || row.deadlineUnixMs <= wallMs {
+				continue
+			}
+			k, seq := parseMessageKey(key)
+			left := time.Duration(min(row.deadlineUnixMs-wallMs, maxDelayMs)) * time.Millisecond
+			if !yield(RestoredLease{k, seq, row.member}, left) {
+				return
+			}
+		}
+	}
 }

@@ -20,6 +20,45 @@ type advisoryLeaseSaver struct {
 	loop *Loop
 	// uncommittedDetachCount counts the messages that detach has released, and whose rows are not committed yet.
 	uncommittedDetachCount int
+	// recovered has the advisory leases that recovery found. A delivery deletes its message's row even if the member
+	// then releases the message unstarted, as a gateway does when it rejoins a partitioned group.
+	recovered map[readerMessage]recoveredLease
+}
+
+type readerMessage struct {
+	reader *groupReader
+	seq    ledger.Sequence
+}
+
+type recoveredLease struct {
+	member   uint64
+	deadline time.Duration // monotonic
+	failures int           // the message's failed attempts at recovery; a further one ends the lease
+}
+
+// load fills recovered. It runs at the end of recovery.
+func (a *advisoryLeaseSaver) load() {
+	d := a.loop
+	a.recovered = map[readerMessage]recoveredLease{}
+	var longest time.Duration
+	for l, left := range ledger.AllAdvisoryLeases(d.ledger.stateMachine, d.wallMs) {
+		if rd := d.service.groups.readerOf(l.Key); rd != nil {
+			failures := rd.cur.Progress(l.Sequence).Failures
+			a.recovered[readerMessage{rd, l.Sequence}] = recoveredLease{l.Member, d.monotonicNow + left, failures}
+			longest = max(longest, left)
+		}
+	}
+	if longest > 0 {
+		d.workQueueTimers.Add(d.monotonicNow+longest, a)
+	}
+}
+
+// onTimer frees the recovered leases when the last one has expired.
+func (a *advisoryLeaseSaver) onTimer(*Loop) { a.recovered = nil }
+
+// onResumed ends the advisory lease of a message whose worker has a real one again.
+func (a *advisoryLeaseSaver) onResumed(rd *groupReader, seq ledger.Sequence) {
+	delete(a.recovered, readerMessage{rd, seq})
 }
 
 // appliesTo reports whether a reader's leases are saved as advisory ones. In a partitioned group that holds only for a
@@ -94,10 +133,19 @@ func (a *advisoryLeaseSaver) detach(rd *groupReader, m *protocol.Nack) ledger.Ve
 // mayBeRunning reports whether a message has an advisory lease whose worker may still run it. A member of a work queue
 // that is back would have resumed the lease if it had started the job.
 func (a *advisoryLeaseSaver) mayBeRunning(rd *groupReader, seq ledger.Sequence) bool {
-	member, ok := a.leasesOf(rd).Holder(seq)
+	member, ok := a.holderOf(rd, seq)
 	if !ok {
 		return false
 	}
 	_, mayResume := rd.group.disconnectedMembers.leasesByMember.Load(member)
 	return rd.group.workQueue == nil || rd.group.members[member] == nil || mayResume
+}
+
+// holderOf returns the member of a message's advisory lease. ok is false if there is none or it has ended.
+func (a *advisoryLeaseSaver) holderOf(rd *groupReader, seq ledger.Sequence) (member uint64, ok bool) {
+	if member, ok := a.leasesOf(rd).Holder(seq); ok {
+		return member, true
+	}
+	l, ok := a.recovered[readerMessage{rd, seq}]
+	return l.member, ok && a.loop.monotonicNow < l.deadline && rd.cur.Progress(seq).Failures == l.failures
 }

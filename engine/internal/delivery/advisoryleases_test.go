@@ -71,6 +71,23 @@ func TestAdvisoryLease_DelaysNoRedelivery(t *testing.T) {
 	r.wantRows(0)
 }
 
+func TestAdvisoryLease_OutlastsAnUnstartedDeliveryButNotAFailedOne(t *testing.T) {
+	r, app := newPlainBusyRig(t)
+	r.stop()
+	r.restart()
+	app.pass(rejoinTimeout)
+	w := r.workers(1, 1)[0]
+	app.wantJobs(w.fakeClient, 1)
+	r.s.CloseSub(w.sub, true)
+	app.pass(leaseSlack)
+	app.cancel("running", 0, protocol.CodeMessageInFlight)
+
+	w = r.workers(1, 1)[0]
+	w.nack(&app.wantJobs(w.fakeClient, 1)[0], protocol.NackRetryLater)
+	app.pass(leaseSlack)
+	app.cancel("running", 0, nil)
+}
+
 func TestAdvisoryLease_EndsWhenItsMemberIsBackWithoutIt(t *testing.T) {
 	r, app := newPlainBusyRig(t)
 	r.stop()

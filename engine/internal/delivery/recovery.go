@@ -131,6 +131,7 @@ func (s *Service) FinishRecovery() {
 			rd := s.groups.readerOf(restored.Key)
 			rd.group.disconnectedMembers.addLease(restored.Member, restoredLease{rd, restored.Sequence})
 		}
+		d.advisoryLeaseSaver.load()
 		d.applyLedgerEffects(l)
 		if !s.cfg.IsClustered {
 			d.jobs.ForgetLostMessages()

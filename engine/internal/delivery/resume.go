@@ -139,6 +139,7 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)
 	if v == ledger.Renewed {
 		con.heldLeaseCount.Add(1)
+		rd.loop.advisoryLeaseSaver.onResumed(rd, seq)
 		if rd.cur.Suspect(seq) && !con.isProxy {
 			con.suspectScheduler.onSuspectResumed(con, rd.loop.monotonicNow)
 		}

@@ -231,8 +231,8 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 	}
 }
 
-// workQueueTimer is an entry of Loop.workQueueTimers. It is either a work queue that waits for its rate limit, or a
-// silent member that has to be checked again.
+// workQueueTimer is an entry of Loop.workQueueTimers. It is a work queue that waits for its rate limit, a silent
+// member that has to be checked again, or the loop's advisoryLeaseSaver.
 type workQueueTimer interface{ onTimer(d *Loop) }
 
 func (p *workQueue) onTimer(d *Loop) { d.wakeNextMember(p) }
