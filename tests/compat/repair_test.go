@@ -79,7 +79,7 @@ func (s repairScene) beginRepair(receiver, sources *version) {
 	})
 }
 
-// salvage follows docs/operating/repair.md, and must find every message.
+// salvage follows docs/reference/recovery.md, and must find every message.
 func (s repairScene) salvage() {
 	s.killAll()
 	found := map[int]bool{}

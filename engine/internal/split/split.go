@@ -1,7 +1,7 @@
 // Package split divides the snapshots of a backup's shards among more shards. It does no I/O.
 //
 // The new count is a multiple of the old one, so new shard j takes only from its parent, j modulo the old count.
-// Nothing is merged, so no table overflows and no sequence changes. See docs/internals/recovery.md#splitting-shards.
+// Nothing is merged, so no table overflows and no sequence changes. See docs/internals/backup.md#splitting-shards.
 package split
 
 import (

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Excuse names a reason to accept what would otherwise be a violation. docs/internals/history-test.md#the-history-checker has the
+// Excuse names a reason to accept what would otherwise be a violation. docs/internals/history-checker.md has the
 // bounds of each.
 type Excuse string
 

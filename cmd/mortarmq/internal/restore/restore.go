@@ -1,5 +1,5 @@
 // Package restore builds the data directory of a standalone broker or a cluster node from a backup.
-// See docs/internals/recovery.md#backup-and-restore.
+// See docs/internals/backup.md.
 package restore
 
 import (
