@@ -73,9 +73,11 @@ async function cancelWithTheAdminGrant() {
   await rowOf("invoice-10").waitFor(); // the next job has moved up
 }
 
+/** @typedef {Awaited<ReturnType<typeof visit>>} Tab */
+
 // Among very many jobs, a search has several empty pages, which look alike.
-async function searchThroughEmptyPages() {
-  const { page, list, press, rowOf } = await visit("reader");
+/** @param {Tab} tab */
+async function searchThroughEmptyPages({ page, list, press, rowOf }) {
   const emptyPages = 5;
   await page.route((url) => url.searchParams.get("match") === "invoice-200", (route) => {
     const from = Number(new URL(route.request().url()).searchParams.get("from"));
@@ -91,8 +93,8 @@ async function searchThroughEmptyPages() {
   await rowOf("invoice-200").waitFor();
 }
 
-async function renderTheSameMarkupTwice() {
-  const { page } = await visit("reader");
+/** @param {Tab} tab */
+async function renderTheSameMarkupTwice({ page }) {
   const got = await page.evaluate(async () => {
     const { h, render, stateful } = await import("/ui/js/dom.js");
     const parent = h("div", {});
@@ -110,9 +112,8 @@ async function renderTheSameMarkupTwice() {
   assert.deepEqual(got, { calls: ["new"], kept: true, replaced: true });
 }
 
-async function listTheFullestBudgetFirst() {
-  const { page, list, look } = await visit("root");
-  await list.waitFor();
+/** @param {Tab} tab */
+async function listTheFullestBudgetFirst({ page, look }) {
   await page.route("**/api/v1/memory*", async (route) => {
     const json = await (await route.fetch()).json();
     const named = (/** @type {string} */ name) => json.budgets.find((budget) => budget.name === name);
@@ -127,9 +128,13 @@ async function listTheFullestBudgetFirst() {
 }
 
 try {
-  await searchThroughEmptyPages();
-  await renderTheSameMarkupTwice();
-  await listTheFullestBudgetFirst();
+  const tab = await visit("root");
+  await tab.list.waitFor(); // signing in reloads the page
+  await searchThroughEmptyPages(tab);
+  await renderTheSameMarkupTwice(tab);
+  await listTheFullestBudgetFirst(tab);
+  await tab.page.unrouteAll({ behavior: "wait" });
+  await tab.page.close();
   await pageThroughWithoutTheGrantToCancel();
   await findAndCancelWithThePublishGrant();
   await cancelWithTheAdminGrant();
