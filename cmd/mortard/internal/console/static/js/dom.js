@@ -210,6 +210,7 @@ export const terms = new Map([
   ["Due", "The work that is waiting: unacknowledged messages whose delay, if any, has passed."],
   ["Lag", "The distance from a partition's ack floor to its end. A member has that of its furthest partition."],
   ["Total lag", "The messages from the oldest unfinished one on, in all partitions. One stuck message keeps it high."],
+  ["Time lag", "How long the oldest unfinished message has been due."],
   ["Ack floor", "The sequence up to which everything is finished."],
   ["In flight", "Delivered, and not yet acknowledged."],
   ["Oldest job", "How long the oldest unfinished job has been due. Jobs in a delay or a backoff are left out."],

@@ -356,6 +356,7 @@ export interface Memory {
   source: string;
   warning?: string;
   resident_bytes: number;
+  socket_bytes?: number;
   heap_limit_bytes: number;
   heap_live_bytes: number;
   budgets_limit_bytes: number;

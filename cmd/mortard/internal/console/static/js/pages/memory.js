@@ -18,6 +18,7 @@ export function memoryPage({ query, signal }) {
       facts("tiles", {
         [`Limit (${m.source})`]: bytes(m.limit_bytes),
         Resident: bytes(m.resident_bytes),
+        Sockets: m.socket_bytes !== undefined && bytes(m.socket_bytes),
         "Live heap": `${bytes(m.heap_live_bytes)} of ${bytes(m.heap_limit_bytes)}`,
         "All budgets": `${bytes(m.budgets_used_bytes)} of ${bytes(m.budgets_limit_bytes)}`,
       }),
