@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -65,6 +66,11 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 // FindMessageAges returns the age of the next message at each position; see coord.Coordinator.FindMessageAges.
 func (e *Engine) FindMessageAges(ctx context.Context, positions []coord.Position) ([]stat.MessageAge, error) {
 	return e.coord.FindMessageAges(ctx, positions)
+}
+
+// SampleWaits lists the messages that wait now; see coord.Coordinator.SampleWaits.
+func (e *Engine) SampleWaits(ctx context.Context) (waits.Sample, error) {
+	return e.coord.SampleWaits(ctx)
 }
 
 // shardStats returns a shard's figures, including the scrub statistics of the engines that this node had open before it

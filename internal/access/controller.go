@@ -86,6 +86,8 @@ type principal struct {
 type account struct {
 	published, consumed          bucket
 	refusals, throttles, changes limiter
+	// These count the times that a quota has held the user back.
+	publishWaits, consumeWaits atomic.Uint64
 }
 
 // New returns a Controller.

@@ -117,6 +117,7 @@ func (s *Session) AdmitPublish(n int) (wait time.Duration) {
 	now := s.c.now()
 	if wait = p.published.wait(now, quotaBurst); wait > 0 {
 		s.c.throttled.Add(1)
+		p.publishWaits.Add(1)
 		s.logThrottled(p)
 		return wait
 	}
@@ -131,11 +132,15 @@ func (s *Session) ChargeConsume(n int) {
 	}
 }
 
-// ConsumeDelay returns how long the user must wait for more messages, 0 within the quota.
+// ConsumeDelay returns how long the user must wait for more messages, 0 within the quota. It counts each wait.
 func (s *Session) ConsumeDelay() time.Duration {
 	p := s.principal()
 	if p.ConsumeRate == 0 {
 		return 0
 	}
-	return p.consumed.wait(s.c.now(), quotaBurst)
+	wait := p.consumed.wait(s.c.now(), quotaBurst)
+	if wait > 0 {
+		p.consumeWaits.Add(1)
+	}
+	return wait
 }

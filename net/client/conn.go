@@ -218,6 +218,7 @@ func (c *conn) advanceOutputTurn() {
 
 // Complete implements coord.Client.
 func (c *conn) Complete(req uint64, frame []byte) {
+	c.srv.refusals.NoteResponse(frame)
 	frame = c.responseObservers.observeResponse(req, frame)
 	c.mu.Lock()
 	if c.closed || c.lastFrameQueued {

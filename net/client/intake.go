@@ -500,6 +500,7 @@ func (c *conn) enforceInFlightLimit(op protocol.Op) bool {
 
 // refusePubWithBackpressure responds to a PUB with the backpressure error (0x4001), in order and without allocating.
 func (c *conn) refusePubWithBackpressure(req uint64) {
+	c.srv.refusals.Note(protocol.CodeBackpressure, "")
 	c.srv.backpressuredRequests.Add(1)
 	c.mu.Lock()
 	if !c.lastFrameQueued {

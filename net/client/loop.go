@@ -51,6 +51,7 @@ type loop struct {
 	wakeCallsInProgress atomic.Int32 // calls of gnet's Execute in progress
 	mu                  sync.Mutex
 	postedConns         []*conn // connections that are waiting to be served
+	probe               loopProbe
 	tickDue             bool
 	stopDue             bool
 	ingressLendDue      bool // Ingress.Lend must be called
@@ -149,6 +150,7 @@ func (l *loop) Run(context.Context) error {
 	}
 	l.now = l.srv.now()
 	l.mu.Lock()
+	l.probe.finish(l.now)
 	list, tick, stop, runInline := l.postedConns, l.tickDue, l.stopDue, l.ingressLendDue
 	l.postedConns = l.sparePostedList[:0]
 	l.tickDue, l.stopDue, l.ingressLendDue, l.wakePending = false, false, false, false

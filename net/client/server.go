@@ -19,6 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -72,6 +73,7 @@ type Server struct {
 	tlsFailures           atomic.Uint64
 	slowConsumersClosed   atomic.Uint64
 	backpressuredRequests atomic.Uint64
+	refusals              waits.Refusals
 	badBatches            atomic.Uint64
 	bytesIn               atomic.Uint64
 	sentBytes             struct{ copied, borrowed, file atomic.Uint64 } // bytes

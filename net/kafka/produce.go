@@ -371,6 +371,7 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 		} else {
 			ok = false
 			counters.refusedBatches.Add(1)
+			counters.refusals.Note(b.Code, b.errorMessage)
 			if b.errorMessage != "" {
 				out.ErrorMessage = &b.errorMessage
 			}

@@ -3,6 +3,8 @@ package kafka
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
 // Stats counts what the listener has done since it started.
@@ -61,6 +63,7 @@ type ShareStats struct {
 type counters struct {
 	// droppedReads counts the reads of which nothing fitted in a Fetch response.
 	droppedReads atomic.Uint64
+	refusals     waits.Refusals
 
 	acceptedConns, rejectedConns, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes                  atomic.Uint64
@@ -90,3 +93,6 @@ func (s *Server) Stats() Stats {
 		},
 	}
 }
+
+// Refusals counts the batches that were refused because of the broker's state.
+func (s *Server) Refusals() []waits.WaitCount { return s.counters.refusals.Counts() }

@@ -2,6 +2,7 @@ package port
 
 import (
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -80,10 +81,8 @@ type AppendSink interface{ Appended(*Append) }
 // Texts of refusals that both the shards and their callers send.
 const (
 	TopicDeletedText = "the topic was deleted: DECLARE it again for a new id"
-	FencedText       = "writes are fenced by a final backup: use the broker that was restored from it, " +
-		`or run "mortarmq backup unfence"`
-	ImportingText = "the topic is still being imported from Kafka, so nothing was stored: " +
-		`retry after "mortarmq import kafka finish"`
+	FencedText       = waits.FencedText
+	ImportingText    = waits.ImportingText
 	NotImportingText = "the topic's import is finished, or it was not created by an import: nothing was stored"
 	NoLeaderText     = "this node is not the leader and knows no leader: an election is in progress, " +
 		"or no majority of the nodes is up; retry, or try another node"

@@ -1,0 +1,243 @@
+package delivery
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// entriesPerCursorCost is how many open messages take about as long to examine as one cursor.
+const entriesPerCursorCost = 32
+
+// SampleWaits lists the due messages that wait now, with what holds them. Unlike a stall, a wait includes groups that
+// move too slowly. It keeps no state, so it costs nothing between calls. The loops must be paused.
+func (s *Service) SampleWaits() (sample waits.Sample) {
+	if s.state.IsFollower {
+		return sample
+	}
+	sample.RefusedIDs = s.JobStats().RefusedIDs
+	if pending := s.nativeTxns.Stats(); pending.Pending > 0 {
+		sample.Add(waits.Held{
+			Subject:  waits.Subject{Kind: waits.PendingTransaction},
+			Messages: pending.Pending, Overdue: pending.OldestPending,
+		})
+	}
+	sampleOpenTransactions(s, &sample)
+	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
+		g := s.groups[id]
+		if t, ok := s.cfg.Topics.Topic(g.topic); ok && !g.tracksRedrive && !g.temporary {
+			f := newWaitFinder(s, g, t.Name)
+			f.addTo(&sample)
+		}
+	}
+	return sample
+}
+
+// sampleOpenTransactions adds the messages that open Kafka transactions hold: for each native group, or without a group
+// if the partition has none.
+func sampleOpenTransactions(s *Service, sample *waits.Sample) {
+	var writers map[kafkatxn.Partition][]kafkatxn.Writer
+	// This fails only where no transaction can be open.
+	_ = s.kafkaTxns.WithMachine(func(m *kafkatxn.Machine) {
+		writers = m.Writers()
+		sample.Cost += m.IDs() + len(writers)
+	})
+	for id, list := range writers {
+		t, ok := s.cfg.Topics.Topic(id.Topic)
+		if !ok || t.Incarnation != id.Incarnation {
+			continue
+		}
+		p := s.existingPartition(id.Topic, id.Partition)
+		if p == nil || p.StableEnd() == p.Last {
+			continue
+		}
+		first := slices.MinFunc(list, func(a, b kafkatxn.Writer) int { return cmp.Compare(a.First, b.First) })
+		h := waits.Held{
+			Subject:   waits.Subject{Kind: waits.OpenTransaction, Topic: t.Name, Name: first.ID, User: first.Owner},
+			Partition: int(p.id), Messages: uint64(p.Last - p.StableEnd()),
+			Oldest: uint64(p.StableEnd()) + 1, Newest: uint64(p.Last),
+			Age: s.loops[p.journal].sinceWallMs(first.StartedMs),
+		}
+		if len(p.readers) == 0 {
+			sample.Add(h)
+		}
+		for _, rd := range p.readers {
+			h.Group, h.Member = rd.group.name, rd.cur.Key().Member
+			sample.Add(h)
+		}
+	}
+}
+
+// sinceWallMs returns the time since ms, in Unix milliseconds, or 0 if that is in the future.
+func (t *turnTime) sinceWallMs(ms uint64) time.Duration {
+	return time.Duration(t.wallMs-min(ms, t.wallMs)) * time.Millisecond
+}
+
+// waitFinder explains why messages of one group wait.
+type waitFinder struct {
+	group *groupDelivery
+	topic string
+	// groupKind holds every partition, if it is set.
+	groupKind waits.Kind
+	// queueKind holds those jobs of a work queue that are ready for a member.
+	queueKind waits.Kind
+}
+
+var waitOfGroupStall = map[stat.StallReason]waits.Kind{
+	stat.StallUnconfirmed: waits.Unconfirmed, stat.StallPaused: waits.Paused,
+	stat.StallReadOnly: waits.Frozen, stat.StallNoMembers: waits.NoMembers,
+}
+
+func newWaitFinder(s *Service, g *groupDelivery, topic string) waitFinder {
+	f := waitFinder{group: g, topic: topic, groupKind: waitOfGroupStall[s.groupStallReason(g)]}
+	if f.groupKind != "" || g.workQueue == nil {
+		return f
+	}
+	now := s.loops[0].monotonicNow
+	// Such a queue delivers nothing while jobs may be running that it does not know of.
+	isExclusive := g.cursorOptions.ByKey || g.limitsInFlight
+	switch limit := g.workQueue.activeLimitName(now); {
+	case isExclusive && s.state.Fenced:
+		f.groupKind = waits.Frozen
+	case isExclusive && g.disconnectedMembers.awaitsResumes(now):
+		f.groupKind = waits.Rebalancing
+	case limit == inFlightLimitName:
+		f.queueKind = waits.MaxInFlight
+	case limit == rateLimitName:
+		f.queueKind = waits.MaxRate
+	default:
+		f.queueKind = waitForAnyMember(g.members)
+	}
+	return f
+}
+
+// waitForAnyMember returns the wait for the member that is closest to taking a message.
+func waitForAnyMember(members map[uint64]*consumer) waits.Kind {
+	kind := waits.Consumers
+	for _, con := range members {
+		switch waitForMember(con) {
+		case waits.Backlog:
+			return waits.Backlog
+		case waits.Connection:
+			kind = waits.Connection
+		default:
+		}
+	}
+	return kind
+}
+
+func waitForMember(con *consumer) waits.Kind {
+	switch {
+	case con.congested:
+		return waits.Connection
+	case !con.canTakeMore() || con.holdsSuspect:
+		return waits.Consumers
+	}
+	return waits.Backlog
+}
+
+func (f *waitFinder) addTo(sample *waits.Sample) {
+	// A group that is held as a whole gets one entry, so that abandoned groups do not fill the sample.
+	var whole waits.Held
+	sample.Cost += len(f.group.members)
+	for rd := range f.group.readers() {
+		sample.Cost += 1 + (ledger.Inspect(rd.cur).EntryCount()+len(rd.part.delaySummary))/entriesPerCursorCost
+		switch h := f.heldIn(rd); {
+		case h.Messages == 0:
+		case h.Kind != f.groupKind:
+			sample.Add(h)
+		case whole.Messages == 0:
+			whole = h
+		default:
+			whole.Messages += h.Messages
+			whole.Overdue, whole.Age = max(whole.Overdue, h.Overdue), max(whole.Age, h.Age)
+		}
+	}
+	if whole.Messages > 0 {
+		sample.Add(whole)
+	}
+}
+
+// heldIn describes the waiting messages of a reader. Their count is 0 if there are none.
+func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
+	d, cur := rd.loop, rd.cur
+	if cur.Floor() >= cur.Last() {
+		return waits.Held{}
+	}
+	open := ledger.Inspect(cur).Undelivered(d.leaseNow)
+	h := waits.Held{
+		Subject:   waits.Subject{Topic: f.topic, Group: f.group.name},
+		Partition: int(rd.part.id), Member: cur.Key().Member,
+		Messages: open.Count, Oldest: uint64(open.Oldest), Newest: uint64(cur.Last()), Overdue: open.Overdue,
+	}
+	if span, ok := cur.DueSpan(0); ok && span.Next.DueMs() < d.wallMs {
+		h.Messages++ // a span knows only its first due time
+		h.Overdue = max(h.Overdue, d.sinceWallMs(span.Next.DueMs()))
+	}
+	if n := countUnreachedDue(rd); n > 0 {
+		h.Messages += n
+		h.Oldest = cmp.Or(h.Oldest, uint64(cur.Next()))
+	}
+	switch leases := ledger.Inspect(cur).LeaseCount(); {
+	case h.Messages > 0:
+		h.Kind = f.kindOf(rd, open.BehindKey)
+	case f.group.workQueue == nil && leases > 1:
+		// These consumers take messages ahead of their handlers, so the queue forms in the client. The members of a
+		// work queue take only what they can run, and a long job is no wait.
+		h.Kind, h.Messages = waits.Unacknowledged, uint64(leases)
+		for seq := range ledger.Inspect(cur).Leased() {
+			if cur.Progress(seq).Failures == 0 { // a retry has not waited since its commit
+				h.Oldest = uint64(seq)
+			}
+			break
+		}
+	}
+	return h
+}
+
+// countUnreachedDue estimates how many of the messages that the cursor has not reached are due.
+func countUnreachedDue(rd *groupReader) uint64 {
+	next, last := rd.cur.Next(), rd.cur.Last()
+	if next > last {
+		return 0
+	}
+	count := uint64(last + 1 - next)
+	return count - min(count, rd.part.delaySummary.countNotDue(wal.Sequence(next), rd.loop.wallMs))
+}
+
+// kindOf returns what holds a reader's undelivered messages. behindKey is set if the oldest waits for its key.
+func (f *waitFinder) kindOf(rd *groupReader, behindKey bool) waits.Kind {
+	isQueue := f.group.workQueue != nil
+	switch {
+	case f.groupKind != "":
+		return f.groupKind
+	case rd.loop.ledger.fatalErr != nil:
+		return waits.Frozen
+	case rd.readFaultText != "":
+		return waits.Unreadable
+	case !isQueue && (rd.owner == nil || rd.beingRevoked):
+		return waits.Rebalancing
+	case behindKey:
+		return waits.Order
+	}
+	switch obstacle, _ := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, 0); {
+	case obstacle == ledger.ObstacleDeadLetter:
+		return waits.DeadLetters
+	case obstacle == ledger.ObstacleRoom:
+		return waits.OpenLimit
+	case obstacle == ledger.ObstacleDelay:
+		return waits.Delayed
+	case obstacle == ledger.ObstacleKey, obstacle != ledger.ObstacleNone && f.group.cursorOptions.Ordered:
+		return waits.Order
+	case isQueue:
+		return f.queueKind
+	}
+	return waitForMember(rd.owner)
+}
