@@ -16,7 +16,7 @@ import (
 )
 
 func latencyCommand(inv *invocation.Invocation) *cobra.Command {
-	duration := 10 * time.Second
+	duration, target := 10*time.Second, diagnosis.DefaultTarget
 	c := &cobra.Command{
 		Use:   "latency [TOPIC]",
 		Short: "Measure publish and delivery latency, and name the cause if it is high",
@@ -28,6 +28,9 @@ The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers
 time and a frozen process. A node that is down or runs an older release is listed as missing. The exit code is 0
 whatever the cause. The text is for people; scripts use --json.
 
+Whatever the cause, a wait names each group whose messages waited longer than --target, and what held them. Other
+waits name quotas, memory budgets and refused publishes, which can concern any topic. Up to 20 are listed.
+
 A warning names each node whose disk stalls or has stopped, even if the other nodes hide that from clients.
 
 A batch counts as one publish. Delivery begins at the commit, so a message takes about the sum of the two. It
@@ -37,14 +40,17 @@ The stages count each publish, and a node's FLUSH counts each write. ACK is the 
 and ROUND TRIP its latest probe of the link. CPU is the share of its CPUs that a node used. CPU WAIT adds up the
 time that its threads waited for one, so it can exceed 100%.
 
-The five topics whose publishes waited longest in total are listed; name a quiet topic to see it. It needs a
-publish, consume or admin grant on any topic, and shows no topic without one.`,
-		Example:           "  mortarmq latency\n  mortarmq latency orders --duration 1m --json",
+The five topics whose publishes waited longest in total are listed; name a quiet topic to see it. The monitor
+grant shows everything. Other users see the topics and groups of their grants, and their own quotas.`,
+		Example:           "  mortarmq latency --target 5ms\n  mortarmq latency orders --duration 1m --json",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 		RunE: cli.Action(func(ctx context.Context, args []string) error {
 			if duration < diagnosis.MinDuration || duration > diagnosis.MaxDuration {
 				return exit.Usagef("--duration is %v: use 1s to 5m", duration)
+			}
+			if target < diagnosis.MinTarget || target > diagnosis.MaxTarget {
+				return exit.Usagef("--target is %v: use 0.1ms to 10s", target)
 			}
 			topic := ""
 			if len(args) > 0 {
@@ -53,18 +59,20 @@ publish, consume or admin grant on any topic, and shows no topic without one.`,
 					return exit.Usagef("TOPIC is empty: is a shell variable unset?")
 				}
 			}
-			return showLatency(ctx, inv, topic, duration)
+			return showLatency(ctx, inv, topic, duration, target)
 		}),
 	}
 	c.Flags().Var(cli.Duration{Value: &duration, Positive: true}, "duration", "how long to watch, from 1s to 5m")
+	c.Flags().Var(cli.Duration{Value: &target, Positive: true}, "target",
+		"the latency above which a cause is sought and a wait is named, from 0.1ms to 10s")
 	return c
 }
 
-func showLatency(ctx context.Context, inv *invocation.Invocation, topic string, duration time.Duration) error {
+func showLatency(ctx context.Context, inv *invocation.Invocation, topic string, duration, target time.Duration) error {
 	if inv.Terminal {
 		inv.Note("watching for %v", duration)
 	}
-	report, err := admin.New(inv).Latency(ctx, topic, duration)
+	report, err := admin.New(inv).Latency(ctx, topic, duration, target)
 	if err != nil {
 		return err
 	}
@@ -138,12 +146,21 @@ func latencyVerdict(r *diagnosis.LatencyReport) (text []byte) {
 		text = fmt.Appendf(text, "Remedy: %s\n", r.Remedy)
 	}
 	printedRemedy := r.Remedy
-	for _, warning := range r.Warnings {
-		text = fmt.Appendf(text, "Warning: %s\n", warning.Summary)
-		if warning.Remedy != printedRemedy {
-			printedRemedy = warning.Remedy
-			text = fmt.Appendf(text, "  %s\n", warning.Remedy)
+	add := func(label, summary, remedy string) {
+		text = fmt.Appendf(text, "%s: %s\n", label, summary)
+		if remedy != printedRemedy {
+			printedRemedy = remedy
+			text = fmt.Appendf(text, "  %s\n", remedy)
 		}
+	}
+	for _, warning := range r.Warnings {
+		add("Warning", warning.Summary, warning.Remedy)
+	}
+	for _, wait := range r.Waits {
+		add("Wait", wait.Summary, wait.Remedy)
+	}
+	if len(r.Waits) > 0 && !r.WaitsComplete {
+		text = append(text, "There may be more waits.\n"...)
 	}
 	return text
 }

@@ -5,11 +5,11 @@ import "time"
 // Undelivered describes the open messages that are due, and that no consumer has.
 type Undelivered struct {
 	Count uint64
-	// Oldest is the first of those that have had no delay or backoff, or 0. BehindKey is set if it waits for an earlier
-	// message of its key.
-	Oldest    Sequence
-	BehindKey bool
-	// Overdue is the longest time since a delay or backoff ended.
+	// Oldest is the first of those that have had no delay or backoff, or 0.
+	Oldest Sequence
+	// BehindKeys counts those that wait for an earlier message of their key.
+	BehindKeys uint64
+	// Overdue is the longest time since a delay, a backoff or the wait for a key ended.
 	Overdue time.Duration
 }
 
@@ -25,11 +25,14 @@ func (x Inspector) Undelivered(now time.Duration) (u Undelivered) {
 			continue
 		}
 		u.Count++
+		if e.state == keyBlocked {
+			u.BehindKeys++
+		}
 		switch {
 		case e.state.awaitsDueTime() && e.dueAt != 0:
-			u.Overdue = max(u.Overdue, now-w.clock.dueTime(e))
+			u.Overdue = max(u.Overdue, now-w.clock.dueTime(e)-deadlineQuantum) // dueAt may be rounded down
 		case u.Oldest == 0:
-			u.Oldest, u.BehindKey = e.seq, e.state == keyBlocked
+			u.Oldest = e.seq
 		}
 	}
 	return u

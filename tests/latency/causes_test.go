@@ -29,10 +29,10 @@ func publishSteadily(t *testing.T, f *site.Fixture) {
 
 // wantCause requires a cause whose summary contains says, in two of three measurements. Even an idle machine stalls now
 // and then, and that stall is then the true cause.
-func wantCause(t *testing.T, f *site.Fixture, cause, says string) {
+func wantCause(t *testing.T, f *site.Fixture, cause, says string, args ...string) {
 	t.Helper()
 	for right, wrong := 0, 0; right < 2; {
-		r := measure(t, "--admin", f.AdminAddrs(), "--duration", "2s")
+		r := measure(t, append(args, "--admin", f.AdminAddrs(), "--duration", "2s")...)
 		t.Log(r.text)
 		if r.Cause == cause && strings.Contains(r.Summary, says) {
 			right++
@@ -109,6 +109,11 @@ func TestSoakCause_ASlowLink(t *testing.T) {
 		network.Delay(follower, leader, 25*time.Millisecond)
 		wantCause(t, f, "network", "round trip")
 	}
+	for _, follower := range []int{(leader + 1) % 3, (leader + 2) % 3} {
+		network.Delay(leader, follower, 6*time.Millisecond)
+		network.Delay(follower, leader, 6*time.Millisecond)
+	}
+	wantCause(t, f, "network", "round trip", "--target", "5ms")
 }
 
 // newCPUQuota creates a cgroup that may run for 2 ms in every 100.

@@ -33,9 +33,13 @@ type report struct {
 		Kind, Summary string
 		NodeID        int `json:"node_id"`
 	}
+	Waits         []wait
+	WaitsComplete bool `json:"waits_complete"`
 
 	text string
 }
+
+type wait struct{ Kind, Topic, Group, User, Summary string }
 
 func runLatency(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()

@@ -18,7 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// startSecure starts a cluster with TLS and two users, whose tokens are their names. The user shop has a grant only on
+// startSecure starts a cluster with TLS and three users, whose tokens are their names. The user shop has a grant only on
 // the topic orders.
 func startSecure(t *testing.T) (f *site.Fixture, caFile string, root *client.Client) {
 	ca := testca.New(t)
@@ -26,7 +26,8 @@ func startSecure(t *testing.T) (f *site.Fixture, caFile string, root *client.Cli
 	digest := func(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
 	users := filepath.Join(t.TempDir(), "users.json")
 	harness.Check(t, os.WriteFile(users, fmt.Appendf(nil,
-		`{"users":[{"name":"shop","token_digests":[%q],"publish":["orders"]}]}`, digest("shop")), 0o600))
+		`{"users":[{"name":"shop","token_digests":[%q],"publish":["orders"]},
+			{"name":"monitor","token_digests":[%q],"monitor":true}]}`, digest("shop"), digest("monitor")), 0o600))
 	f = site.Prepare(t, site.Options{Nodes: 3, Admin: harness.AdminAccess{Token: "root", TLS: secure}})
 	cert, key := ca.Issue("broker", f.Site.Host)
 	for _, n := range f.Nodes {
@@ -71,6 +72,11 @@ func TestLatency_OverTLSWithGrantsAndANodeDown(t *testing.T) {
 	})
 	eventually("a topic has only its own figures", append(as("root", follower), "payroll"), func(r report) bool {
 		return r.Publish.Count > 0 && r.Delivery.Count == 0
+	})
+	_, err := root.DeclareGroup(t.Context(), "payroll", "absent", client.GroupOptions{})
+	harness.Check(t, err)
+	eventually("the monitor grant shows the leader's topics and waits", as("monitor", follower), func(r report) bool {
+		return len(r.Nodes) == 3 && len(r.Topics) == 2 && strings.Contains(r.text, "no_members")
 	})
 	for _, node := range []int{leader, follower} {
 		eventually("a user sees the topic of its grant", as("shop", node), func(r report) bool {

@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// slow is the latency above which a cause is sought. Healthy disks and networks within a region stay well below it.
-	slow = 20 * time.Millisecond
 	// A backlog matters once it holds minBacklogShare of the publishes. From standingBacklogShare on it is permanent,
 	// and so is not the aftermath of a single stall.
 	minBacklogShare      = 0.05
@@ -30,7 +28,8 @@ const (
 	networkRemedy  = "Check the link for delay and packet loss, and keep the nodes within one region."
 	overloadRemedy = "Publish in batches or at a lower rate, or add CPUs, disk throughput or replica groups. " +
 		"Give quiet topics their own clients, so that they pass the backlog."
-	unknownRemedy = "Measure again with a longer --duration. If the cause stays unknown, set stall_trace and " +
+	fullThreadRemedy = "Publish in batches. A profile shows whether more event_loops or more shards would help."
+	unknownRemedy    = "Measure again with a longer --duration. If the cause stays unknown, set stall_trace and " +
 		"collect 'mortarmq debug bundle'."
 )
 
@@ -48,6 +47,8 @@ func findingAt(cause Cause, nodeID int, remedy, format string, args ...any) *fin
 
 // evidence is what the nodes have measured.
 type evidence struct {
+	// target is the latency above which an event is slow.
+	target    time.Duration
 	nodeCount int
 	nodes     []*interval // those with figures
 	leader    *interval   // nil unless one of them led throughout
@@ -60,21 +61,20 @@ func (e *evidence) conclude() *finding {
 		return f
 	}
 	if e.leader.publish.Count() == 0 {
-		return &finding{cause: CauseNone, summary: "No publish was completed during the measurement."}
+		return e.concludeWithoutCause()
 	}
 	if f := cmp.Or(e.findPause(), e.findCPUShortage(), e.findSlowQuorum(), e.findSlowDisk(), e.findOverload()); f != nil {
 		return f
 	}
-	if e.isSlow() {
+	if e.isSlow() || e.deliveries().Quantile(0.99) > e.target {
 		return &finding{cause: CauseUnknown, remedy: unknownRemedy,
-			summary: fmt.Sprintf("The p99 is above %s, but no measurement explains that.", text(slow))}
+			summary: fmt.Sprintf("The p99 is above %s, but no measurement explains that.", text(e.target))}
 	}
 	if f := e.findMaskedProblem(); f != nil {
 		f.summary += " The other nodes hide this for now, but publishes will be slow if one of them fails."
 		return f
 	}
-	return &finding{cause: CauseNone, summary: fmt.Sprintf("The p99 is within %s. If clients wait longer than these "+
-		"figures, the time is spent in them or in their network.", text(slow))}
+	return e.concludeWithoutCause()
 }
 
 // findOutage covers the cases in which the leader's histograms are missing or cannot be trusted.
@@ -97,7 +97,7 @@ func (e *evidence) findOutage() *finding {
 	return nil
 }
 
-func (e *evidence) publishesAreSlow() bool { return e.leader.publish.Quantile(0.99) > slow }
+func (e *evidence) publishesAreSlow() bool { return e.leader.publish.Quantile(0.99) > e.target }
 
 // explains reports whether the events of d, which publishes wait for, are long enough to account for slow publishes.
 func (e *evidence) explains(d stat.Distribution) bool {
@@ -105,10 +105,10 @@ func (e *evidence) explains(d stat.Distribution) bool {
 	switch {
 	case !e.publishesAreSlow():
 		return false
-	case d.TimeAbove(slow) >= v.duration/2:
+	case d.TimeAbove(e.target) >= v.duration/2:
 		return true
 	}
-	return v.backlogShare < standingBacklogShare && d.Quantile(1) > max(slow, v.publish.Quantile(0.99)/2)
+	return v.backlogShare < standingBacklogShare && d.Quantile(1) > max(e.target, v.publish.Quantile(0.99)/2)
 }
 
 // quickest returns the time within which the quickest tenth of the events ended.
@@ -116,25 +116,25 @@ func quickest(d stat.Distribution) time.Duration { return d.Quantile(0.1) }
 
 // alwaysSlow reports whether hardly any event was quick. A lack of CPU time does not have that effect, since a process
 // works at full speed whenever it runs.
-func alwaysSlow(d stat.Distribution) bool { return quickest(d) >= slow/2 }
+func (v *interval) alwaysSlow(d stat.Distribution) bool { return quickest(d) >= v.target/2 }
 
 // cpuExplainsFlushes reports whether the node's slow flushes may only have waited for a CPU.
 func (v *interval) cpuExplainsFlushes() bool {
-	return !alwaysSlow(v.flush) && v.flush.TimeAbove(slow) <= 2*(v.cpu.lost+v.paused)
+	return !v.alwaysSlow(v.flush) && v.flush.TimeAbove(v.target) <= 2*(v.cpu.lost+v.paused)
 }
 
 // slowFlushesAreHidden reports whether the node is a leader whose followers committed without its slow flushes, so
 // that those explain no latency.
 func (v *interval) slowFlushesAreHidden() bool {
-	if 2*v.stages[stat.StageQuorum].TimeAbove(slow) >= v.stages[stat.StageFlush].TimeAbove(slow) {
+	if 2*v.stages[stat.StageQuorum].TimeAbove(v.target) >= v.stages[stat.StageFlush].TimeAbove(v.target) {
 		return false
 	}
 	// A leader holds only so many unflushed rounds. Beyond that, publishes wait for its disk in the queue.
 	queued := v.stages[stat.StageQueue].Quantile(0.99)
 	switch {
-	case queued <= slow || queued < v.publish.Quantile(0.99)/2:
+	case queued <= v.target || queued < v.publish.Quantile(0.99)/2:
 		return true
-	case v.flush.Quantile(0.5) > slow:
+	case v.flush.Quantile(0.5) > v.target:
 		return false
 	}
 	return v.backlogShare >= standingBacklogShare || v.flush.Quantile(1) < queued/2
@@ -145,8 +145,16 @@ func (v *interval) diskOverrulesCPU() bool {
 	return !v.cpuExplainsFlushes() && !v.slowFlushesAreHidden()
 }
 
+// deliveries returns those of all nodes, since followers serve consumers too.
+func (e *evidence) deliveries() (sum stat.Distribution) {
+	for _, v := range e.nodes {
+		sum = sum.Plus(v.delivery)
+	}
+	return sum
+}
+
 func (e *evidence) isSlow() bool {
-	return e.publishesAreSlow() || e.leader.delivery.Quantile(0.99) > slow
+	return e.publishesAreSlow() || e.leader.delivery.Quantile(0.99) > e.target
 }
 
 // pausedWithoutShortage reports whether the node stopped running altogether, and no severe shortage says why.
@@ -175,7 +183,7 @@ func (e *evidence) findCPUShortage() *finding {
 		return nil
 	}
 	if f := e.delayingFollower(); f != nil &&
-		(alwaysSlow(f.acks) || f.acks.Quantile(0.99) > lateAckFactor*v.flush.Quantile(1)) {
+		(e.leader.alwaysSlow(f.acks) || f.acks.Quantile(0.99) > lateAckFactor*v.flush.Quantile(1)) {
 		return nil
 	}
 	return findingAt(CauseCPU, v.nodeID, s.remedy, "%s", s.phrase)
@@ -191,7 +199,7 @@ func (e *evidence) findSlowQuorum() *finding {
 // delayingFollower returns the follower that commits wait for, if too few are fast to form a majority with the leader.
 func (e *evidence) delayingFollower() *followerInterval {
 	v, fast := e.leader, 1
-	if v.slowFlushesAreHidden() && v.stages[stat.StageQuorum].Quantile(0.99) > slow {
+	if v.slowFlushesAreHidden() && v.stages[stat.StageQuorum].Quantile(0.99) > e.target {
 		fast = 0 // while the leader's disk stalls, the followers alone must form the majority
 	}
 	var decisive *followerInterval // the fastest of the slow followers
@@ -216,20 +224,20 @@ func (v *interval) flushesOutweigh(acks stat.Distribution) bool {
 		return false
 	}
 	// Occasional stalls add nothing if the usual acknowledgement already accounts for the p99.
-	if v.flush.Quantile(0.5) < slow/2 && quickest(acks) > max(slow, v.publish.Quantile(0.99)/2) {
+	if v.flush.Quantile(0.5) < v.target/2 && quickest(acks) > max(v.target, v.publish.Quantile(0.99)/2) {
 		return false
 	}
-	return acks.TimeAbove(slow) < 2*v.flush.TimeAbove(slow)
+	return acks.TimeAbove(v.target) < 2*v.flush.TimeAbove(v.target)
 }
 
 // examineFollower says why a follower is slow.
 func (e *evidence) examineFollower(f *followerInterval) *finding {
-	own := new(interval) // which is empty if the follower has no figures
+	own := &interval{target: e.target} // which is empty if the follower has no figures
 	if i := slices.IndexFunc(e.nodes, func(v *interval) bool { return v.nodeID == f.nodeID }); i >= 0 {
 		own = e.nodes[i]
 	}
 	// A follower that pauses also lengthens some round trips, but only a slow link delays every acknowledgement.
-	if alwaysSlow(f.acks) && f.roundTrip >= quickest(f.acks)/2 && own.cpu.quotaShortage() == nil {
+	if e.leader.alwaysSlow(f.acks) && f.roundTrip >= quickest(f.acks)/2 && own.cpu.quotaShortage() == nil {
 		return findingAt(CauseNetwork, f.nodeID, networkRemedy, "is a round trip of %s away from the leader, node %d",
 			text(f.roundTrip), e.leader.nodeID)
 	}
@@ -240,7 +248,7 @@ func (e *evidence) examineFollower(f *followerInterval) *finding {
 	if s := own.cpu.shortage(); s != nil && own.cpuExplainsFlushes() {
 		return findingAt(CauseFollower, f.nodeID, s.remedy, "%s. It %s", late, s.phrase)
 	}
-	if longest := own.flush.Quantile(1); longest >= f.acks.Quantile(1)/2 || own.flush.Quantile(0.5) > slow {
+	if longest := own.flush.Quantile(1); longest >= f.acks.Quantile(1)/2 || own.flush.Quantile(0.5) > e.target {
 		return findingAt(CauseFollower, f.nodeID, diskRemedy, "%s. Its flushes took up to %s", late, text(longest))
 	}
 	return findingAt(CauseFollower, f.nodeID, "Check whether its process or host pauses, and the link's bandwidth.",
@@ -249,8 +257,8 @@ func (e *evidence) examineFollower(f *followerInterval) *finding {
 
 func (e *evidence) findSlowDisk() *finding {
 	v := e.leader
-	stalls := e.nodeCount == 1 && v.flush.TimeAbove(slow).Seconds() >= minStalledShare*v.duration.Seconds() &&
-		v.publish.Quantile(1) > slow
+	stalls := e.nodeCount == 1 && v.flush.TimeAbove(e.target).Seconds() >= minStalledShare*v.duration.Seconds() &&
+		v.publish.Quantile(1) > e.target
 	if v.slowFlushesAreHidden() || (!stalls && !e.explains(v.flush)) {
 		return nil
 	}
@@ -276,6 +284,9 @@ func (e *evidence) findOverload() *finding {
 	case v.cpu.saturated() && v.cpu.WaitShare >= minWaitShare:
 		return findingAt(CauseOverload, v.nodeID, overloadRemedy,
 			"uses %.0f%% of its CPUs, and its threads wait for them", 100*v.cpu.UsedShare)
+	case v.cpu.busiestThreadShare >= minFullThreadShare:
+		return findingAt(CauseOverload, v.nodeID, fullThreadRemedy,
+			"has a full event loop or shard: one thread ran for %.0f%% of the time", 100*v.cpu.busiestThreadShare)
 	}
 	return nil
 }
@@ -285,11 +296,11 @@ func (e *evidence) findMaskedProblem() *finding {
 	const steady = 0.9 // the quantile that must be slow
 	v := e.leader
 	for i := range v.followers {
-		if f := &v.followers[i]; f.acks.Quantile(steady) > slow {
+		if f := &v.followers[i]; f.acks.Quantile(steady) > e.target {
 			return e.examineFollower(f)
 		}
 	}
-	if e.nodeCount > 1 && v.flush.Quantile(steady) > slow {
+	if e.nodeCount > 1 && v.flush.Quantile(steady) > e.target {
 		return slowDisk(v)
 	}
 	return nil

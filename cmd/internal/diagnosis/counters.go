@@ -32,6 +32,8 @@ type LatencyCounters struct {
 
 	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard. 0.7.0 does not report them"`
 
+	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see. 0.7.0 does not report them"`
+
 	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`
 	Followers []FollowerCounters `json:"followers" doc:"The nodes that have followed this one"`
 	Topics    []TopicCounters    `json:"topics,omitempty" doc:"With all_topics: those in use that the caller may see"`
@@ -64,6 +66,8 @@ type Observation struct {
 type interval struct {
 	nodeID   int
 	duration time.Duration
+	// target is the latency above which an event is slow.
+	target time.Duration
 	// leads is set if the node led throughout.
 	leads   bool
 	problem string
@@ -81,6 +85,10 @@ type interval struct {
 	cpu          CPUUse
 	followers    []followerInterval
 	topics       []TopicCounters
+
+	waits []Wait
+	// waitsAreComplete is set if the node has looked for every kind of wait.
+	waitsAreComplete bool
 }
 
 type followerInterval struct {
@@ -89,18 +97,20 @@ type followerInterval struct {
 	roundTrip time.Duration
 }
 
-func intervalOf(o *Observation) *interval {
+func intervalOf(o *Observation, target time.Duration) *interval {
 	before, after := &o.Before, &o.After
 	v := &interval{
 		nodeID: o.NodeID, duration: max(micros(after.UptimeUs-before.UptimeUs), 1), problem: after.Problem,
 		leads:   before.Leads && after.Leads && before.Epoch == after.Epoch,
 		publish: since(after.Publish, before.Publish), delivery: since(after.Delivery, before.Delivery),
+		target:    target,
 		flush:     since(after.Flush, before.Flush),
 		followers: followersBetween(before.Followers, after.Followers),
 		topics:    topicsBetween(before.Topics, after.Topics),
 		paused:    micros(after.PausedUs - before.PausedUs), topicChanged: before.TopicID != after.TopicID,
 	}
 	v.cpu = after.CPU.Since(before.CPU, v.duration)
+	v.addWaits(before.Waits, after.Waits)
 	v.stalls = stallsBetween(before.DiskStalls, after.DiskStalls, v.duration)
 	for i := range v.stages {
 		v.stages[i] = since(after.Stages[i], before.Stages[i])

@@ -12,8 +12,13 @@ const (
 	// threads ran. The threads of a busy broker wait too, for each other, but about as long as they run.
 	minWaitShare                   = 0.1
 	mildWaitRatio, severeWaitRatio = 2, 6
-	// Steal time matters from these shares of the host's CPU time.
+	// Steal time matters from these shares of the CPU time that the host asked for. Idle CPUs ask for none, so their
+	// number makes no difference. The demand counts as at least minDemandCPUs, because each wake-up of a nearly idle
+	// host is charged a little steal time.
 	mildStealShare, severeStealShare = 0.1, 0.25
+	minDemandCPUs                    = 2
+	// A thread that runs for minFullThreadShare of the time is a bottleneck, however many CPUs are idle.
+	minFullThreadShare = 0.9
 	// From minSaturatingShare of its CPUs on, the broker's threads mostly wait for each other.
 	minSaturatingShare = 0.6
 )
@@ -24,6 +29,9 @@ type CPUCounters struct {
 	RunUs  int64 `json:"run_us" doc:"The time for which its threads ran"`
 	WaitUs int64 `json:"wait_us" doc:"The time for which its threads were runnable and waited for a CPU"`
 
+	ThreadRunUs map[string]int64 `json:"thread_run_us,omitempty" doc:"The time for which each thread ran, by its id"`
+
+	BusyUs  int64 `json:"busy_us,omitempty" doc:"The time for which the host's CPUs ran anything"`
 	HostUs  int64 `json:"host_us" doc:"The time of all CPUs of the host, including idle and steal time"`
 	StealUs int64 `json:"steal_us" doc:"The time that the hypervisor withheld from the host's CPUs"`
 
@@ -37,6 +45,9 @@ type CPUCounters struct {
 type CPUUse struct {
 	UsedShare, WaitShare, StealShare, ThrottledShare float64
 
+	// withheldShare is the steal time as a share of the time that the host asked for, not of all its CPUs.
+	withheldShare      float64
+	busiestThreadShare float64
 	// waitRatio is the time that the threads waited, divided by the time that they ran.
 	waitRatio        float64
 	throttledPeriods int64
@@ -47,15 +58,23 @@ type CPUUse struct {
 // Since returns the use since an earlier reading of the same process, which was taken elapsed ago.
 func (c CPUCounters) Since(earlier CPUCounters, elapsed time.Duration) CPUUse {
 	wait, steal := c.WaitUs-earlier.WaitUs, c.StealUs-earlier.StealUs
+	busy := max(c.BusyUs-earlier.BusyUs, c.RunUs-earlier.RunUs) // 0.7.0 reports only the latter
+	minDemand := min(minDemandCPUs*elapsed.Microseconds(), c.HostUs-earlier.HostUs)
+	withheld := ratio(steal, max(busy+steal, minDemand))
 	u := CPUUse{
+		withheldShare:    withheld,
 		UsedShare:        ratio(c.RunUs-earlier.RunUs, elapsed.Microseconds()*int64(c.CPUs)),
 		WaitShare:        ratio(wait, elapsed.Microseconds()),
 		StealShare:       ratio(steal, c.HostUs-earlier.HostUs),
 		waitRatio:        ratio(wait, c.RunUs-earlier.RunUs),
 		throttledPeriods: c.ThrottledPeriods - earlier.ThrottledPeriods,
-		lost:             micros(wait + steal + max(c.ThrottledUs-earlier.ThrottledUs, 0)),
+		lost:             micros(wait + int64(withheld*float64(minDemand)) + max(c.ThrottledUs-earlier.ThrottledUs, 0)),
 	}
 	u.ThrottledShare = ratio(u.throttledPeriods, c.QuotaPeriods-earlier.QuotaPeriods)
+	for id, ran := range c.ThreadRunUs {
+		share := ratio(ran-earlier.ThreadRunUs[id], elapsed.Microseconds())
+		u.busiestThreadShare = max(u.busiestThreadShare, min(share, 1))
+	}
 	return u
 }
 
@@ -99,18 +118,18 @@ func (u CPUUse) shortage() *shortage {
 		return s
 	}
 	switch {
-	case u.KeptWaiting() && !u.saturated() && u.StealShare < severeStealShare:
+	case u.KeptWaiting() && !u.saturated() && u.withheldShare < severeStealShare:
 		return &shortage{
 			phrase: fmt.Sprintf("competes with other programs: it waited for a CPU %.0f times as long as it ran",
 				u.waitRatio),
 			remedy: "Find those programs with top. Move them, or give the broker its own CPUs or a higher CPU weight.",
 			severe: u.waitRatio >= severeWaitRatio,
 		}
-	case u.StealShare >= mildStealShare:
+	case u.withheldShare >= mildStealShare:
 		return &shortage{
-			phrase: fmt.Sprintf("lost %.0f%% of its host's CPU time to the hypervisor", 100*u.StealShare),
+			phrase: fmt.Sprintf("lost %.0f%% of its host's busy CPU time to the hypervisor", 100*u.withheldShare),
 			remedy: "Move it to a virtual machine with dedicated CPUs, or one that does not depend on CPU credits.",
-			severe: u.StealShare >= severeStealShare,
+			severe: u.withheldShare >= severeStealShare,
 		}
 	}
 	return nil

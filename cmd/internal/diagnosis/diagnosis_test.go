@@ -300,7 +300,7 @@ func TestDiagnose_NamesTheCause(t *testing.T) {
 	for name, want := range diagnoses {
 		c := healthyCluster(want.nodes)
 		want.change(c)
-		r := Diagnose("", watched, c)
+		r := Diagnose("", watched, DefaultTarget, c)
 		if r.Cause != want.cause || !strings.Contains(r.Summary, want.says) {
 			t.Errorf("%s: got %s: %s; want %s: %s", name, r.Cause, r.Summary, want.cause, want.says)
 		}
@@ -320,7 +320,7 @@ func TestDiagnose_ReportsOnlyTheInterval(t *testing.T) {
 	leader.Before.Topics = []TopicCounters{{1, "idle", 5, 9e6}, {2, "old", 10, 8e6}, {3, "new", 1, 10}}
 	leader.After.Topics = []TopicCounters{{1, "idle", 5, 9e6}, {2, "old", 12, 8e6 + 3000}, {4, "new", 4, 8000}}
 
-	r := Diagnose("", watched, c)
+	r := Diagnose("", watched, DefaultTarget, c)
 	if r.Cause != CauseNone || r.Publish.Count != 10_000 || r.Publish.MaxMs != 1 || r.Delivery.Count != 3 {
 		t.Errorf("got %+v", r)
 	}
@@ -330,5 +330,41 @@ func TestDiagnose_ReportsOnlyTheInterval(t *testing.T) {
 	if len(r.Nodes) != 2 || r.Nodes[1].Ack.Count != 10_000 ||
 		!slices.Equal(r.Missing, []MissingNode{{2, "node 2 did not respond"}}) {
 		t.Errorf("the nodes are %+v, and missing are %+v", r.Nodes, r.Missing)
+	}
+}
+
+func TestDiagnose_ALowerTargetFindsAShorterDelay(t *testing.T) {
+	c, late := healthyCluster(3), events{13 * ms: 1000}
+	c.commits(late)
+	c.acks(1, late, 12*ms)
+	c.acks(2, late, 12*ms)
+	for target, want := range map[time.Duration]Cause{DefaultTarget: CauseNone, 5 * ms: CauseNetwork} {
+		if r := Diagnose("", watched, target, c); r.Cause != want {
+			t.Errorf("with a target of %v: got %s: %s", target, r.Cause, r.Summary)
+		}
+	}
+}
+
+func TestDiagnose_IdleCPUsDoNotChangeTheCause(t *testing.T) {
+	for _, cpus := range []int{4, 64} {
+		host := int64(cpus) * watched.Microseconds()
+		for _, want := range []struct {
+			cause   Cause
+			cpu     CPUCounters
+			flushes events
+		}{
+			{CauseCPU, CPUCounters{RunUs: 2e6, BusyUs: 3e6, StealUs: 5e6}, events{ms: 900, 60 * ms: 50}},
+			{CauseDisk, CPUCounters{RunUs: 2e6, BusyUs: host / 2, StealUs: host / 100}, events{ms: 900, 60 * ms: 50}},
+			{CauseOverload, CPUCounters{RunUs: 11e6, ThreadRunUs: map[string]int64{"7": 9.8e6}}, events{ms: 900}},
+		} {
+			c := healthyCluster(1)
+			want.cpu.CPUs, want.cpu.HostUs = cpus, host
+			*c.cpu(0) = want.cpu
+			c.publishes(events{ms: 900, 60 * ms: 100})
+			c.flushes(0, want.flushes)
+			if r := Diagnose("", watched, DefaultTarget, c); r.Cause != want.cause {
+				t.Errorf("with %d CPUs: got %s: %s; want %s", cpus, r.Cause, r.Summary, want.cause)
+			}
+		}
 	}
 }

@@ -57,7 +57,7 @@ func TestDiagnose_WarnsOfDiskStalls(t *testing.T) {
 	} {
 		c := healthyCluster(3)
 		want.change(c)
-		r := Diagnose("", watched, c)
+		r := Diagnose("", watched, DefaultTarget, c)
 		var nodes []int
 		for _, w := range r.Warnings {
 			nodes = append(nodes, w.NodeID)
@@ -74,7 +74,7 @@ func TestDiagnose_WarnsOfDiskStalls(t *testing.T) {
 func TestDiagnose_ReportsDiskStallsByShard(t *testing.T) {
 	c := healthyCluster(3)
 	c.stall(1, 1500*ms, 75*ms)
-	nodes := Diagnose("", watched, c).Nodes
+	nodes := Diagnose("", watched, DefaultTarget, c).Nodes
 	if nodes[0].DiskStalls != nil || !slices.Equal(nodes[1].DiskStalls, []ShardDiskStalls{{}, {1, 10, 1500, 75}}) {
 		t.Errorf("got %+v", nodes)
 	}

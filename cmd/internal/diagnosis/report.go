@@ -17,6 +17,14 @@ const (
 	MaxDuration = 5 * time.Minute
 )
 
+// A target is the latency above which a cause is sought and a wait is named. Healthy disks and networks within a region
+// stay well below the default.
+const (
+	DefaultTarget = 20 * time.Millisecond
+	MinTarget     = 100 * time.Microsecond
+	MaxTarget     = 10 * time.Second
+)
+
 // maxTopics is the number of topics that a report lists.
 const maxTopics = 5
 
@@ -42,6 +50,10 @@ type LatencyReport struct {
 	Remedy  string `json:"remedy,omitempty" doc:"What to do about it, for people"`
 
 	Warnings []LatencyWarning `json:"warnings,omitempty" doc:"Problems that need attention, whatever the cause is"`
+
+	Waits         []Wait  `json:"waits" doc:"What held or refused messages, as far as the caller may see; up to 20"`
+	WaitsComplete bool    `json:"waits_complete" doc:"False if there were more, or a node could not look for them"`
+	TargetMs      float64 `json:"target_ms" doc:"The latency above which a cause is sought and a wait is named"`
 
 	Topic      string      `json:"topic,omitempty" doc:"The topic of publish and delivery; absent for all topics"`
 	DurationMs int64       `json:"duration_ms" doc:"The length of the interval"`
@@ -104,12 +116,12 @@ type TopicLatency struct {
 }
 
 // Diagnose reports on a watch of all nodes of a replica group. topic is the one that the readings are about, or empty.
-func Diagnose(topic string, duration time.Duration, nodes []Observation) LatencyReport {
+func Diagnose(topic string, duration, target time.Duration, nodes []Observation) LatencyReport {
 	r := LatencyReport{
-		Topic: topic, DurationMs: duration.Milliseconds(),
+		Topic: topic, DurationMs: duration.Milliseconds(), TargetMs: milliseconds(target),
 		Nodes: []NodeLatency{}, Missing: []MissingNode{}, Topics: []TopicLatency{},
 	}
-	e := evidence{nodeCount: len(nodes)}
+	e := evidence{target: target, nodeCount: len(nodes)}
 	for i := range nodes {
 		o := &nodes[i]
 		reason := o.Missing
@@ -120,7 +132,7 @@ func Diagnose(topic string, duration time.Duration, nodes []Observation) Latency
 			r.Missing = append(r.Missing, MissingNode{o.NodeID, fmt.Sprintf("node %d %s", o.NodeID, reason)})
 			continue
 		}
-		v := intervalOf(o)
+		v := intervalOf(o, target)
 		e.nodes = append(e.nodes, v)
 		if v.leads {
 			e.leader = v
@@ -132,6 +144,9 @@ func Diagnose(topic string, duration time.Duration, nodes []Observation) Latency
 	if e.leader != nil {
 		r.addLeader(e.leader)
 	}
+	r.Delivery = percentilesOf(e.deliveries())
+	all := e.listWaits()
+	r.Waits, r.WaitsComplete = all[:min(len(all), maxWaits)], len(all) <= maxWaits && e.waitsAreComplete()
 	f := e.conclude()
 	r.Cause, r.NodeID, r.Summary, r.Remedy = f.cause, f.nodeID, f.summary, f.remedy
 	r.Warnings = e.warnOfDiskStalls()
@@ -139,7 +154,7 @@ func Diagnose(topic string, duration time.Duration, nodes []Observation) Latency
 }
 
 func (r *LatencyReport) addLeader(v *interval) {
-	r.Publish, r.Delivery = percentilesOf(v.publish), percentilesOf(v.delivery)
+	r.Publish = percentilesOf(v.publish)
 	r.Stages = PublishStages{
 		Queue: percentilesOf(v.stages[stat.StageQueue]), Flush: percentilesOf(v.stages[stat.StageFlush]),
 		Quorum: percentilesOf(v.stages[stat.StageQuorum]), Response: percentilesOf(v.stages[stat.StageResponse]),

@@ -185,21 +185,48 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 		h.Messages += n
 		h.Oldest = cmp.Or(h.Oldest, uint64(cur.Next()))
 	}
-	switch leases := ledger.Inspect(cur).LeaseCount(); {
-	case h.Messages > 0:
-		h.Kind = f.kindOf(rd, open.BehindKey)
-	case f.group.workQueue == nil && leases > 1:
-		// These consumers take messages ahead of their handlers, so the queue forms in the client. The members of a
-		// work queue take only what they can run, and a long job is no wait.
-		h.Kind, h.Messages = waits.Unacknowledged, uint64(leases)
-		for seq := range ledger.Inspect(cur).Leased() {
-			if cur.Progress(seq).Failures == 0 { // a retry has not waited since its commit
-				h.Oldest = uint64(seq)
-			}
-			break
+	if h.Messages == 0 {
+		h.Kind = waits.Unacknowledged
+		h.Messages, h.Overdue = findQueueInClient(rd)
+		return h
+	}
+	h.Kind = f.kindOf(rd, open.Count > 0 && open.BehindKeys == open.Count)
+	// Searches for the lag are rationed, so a reader that was keeping up at the last sweep gets one only in doubt.
+	if inDoubt := f.groupKind != "" || mayOvercount(rd); inDoubt || rd.lagSample != nil {
+		lagMs, isKnown := rd.measureLag()
+		// A disk that holds up deliveries also keeps the lag unknown.
+		awaitsDisk := !isKnown && (h.Kind == waits.Backlog || h.Kind == waits.Unreadable)
+		if inDoubt && lagMs == 0 && !awaitsDisk {
+			return waits.Held{}
 		}
+		h.Age = time.Duration(lagMs) * time.Millisecond
 	}
 	return h
+}
+
+// findQueueInClient returns the number and the age of the messages that a consumer has taken ahead of its handlers. The
+// members of a work queue take only what they can run, and a long job is no wait.
+func findQueueInClient(rd *groupReader) (count uint64, age time.Duration) {
+	open := ledger.Inspect(rd.cur)
+	if rd.group.workQueue != nil || open.LeaseCount() < 2 {
+		return 0, 0
+	}
+	for oldest := range open.Leased() {
+		if rd.cur.Progress(oldest).Failures > 0 { // its age includes its backoff
+			return 0, 0
+		}
+		break
+	}
+	lagMs, _ := rd.measureLag()
+	return uint64(open.LeaseCount()), time.Duration(lagMs) * time.Millisecond
+}
+
+// mayOvercount reports whether only their records can show if the group will receive a reader's next messages now. They
+// may be filtered, aborted or cancelled, or have a delay from before this process started.
+func mayOvercount(rd *groupReader) bool {
+	next := rd.cur.Next()
+	return rd.group.filter != nil || rd.part.Transactions != nil || rd.cur.HasSpans() ||
+		next <= rd.lastSeqOfEarlierLeader || (next <= rd.cur.Last() && !rd.hasDeliverableMessage(next))
 }
 
 // countUnreachedDue estimates how many of the messages that the cursor has not reached are due.
@@ -212,7 +239,7 @@ func countUnreachedDue(rd *groupReader) uint64 {
 	return count - min(count, rd.part.delaySummary.countNotDue(wal.Sequence(next), rd.loop.wallMs))
 }
 
-// kindOf returns what holds a reader's undelivered messages. behindKey is set if the oldest waits for its key.
+// kindOf returns what holds a reader's undelivered messages. behindKey is set if the open ones wait for their keys.
 func (f *waitFinder) kindOf(rd *groupReader, behindKey bool) waits.Kind {
 	isQueue := f.group.workQueue != nil
 	switch {

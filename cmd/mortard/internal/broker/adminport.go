@@ -47,7 +47,9 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
 		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report, CutOff: relay.isCutOff,
-		LatencySource: httpapi.LatencySource{Counters: b.source.latencyCounters, Registry: b.source.Registry},
+		LatencySource: httpapi.LatencySource{
+			Counters: b.source.latencyCounters, Registry: b.source.Registry, Waits: newWaitSource(b.source, b.access),
+		},
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
@@ -59,7 +61,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		o.TLS = secure.Admin()
 	}
 	server = admin.New(o)
-	if err := server.Start(ctx); err != nil {
+	if err := startInRole(ctx, "http", server.Start); err != nil {
 		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, addrInUseHint(err))
 	}
 	api.Start()

@@ -75,6 +75,8 @@ func (l kafkaListener) countConnections(open *httpapi.Listeners) {
 	open.Kafka = int64(l.Stats().Connections)
 }
 
+func (l kafkaListener) rejectedConnections() uint64 { return l.Stats().Rejected }
+
 func (l kafkaListener) takeDescriptors(available int) int {
 	l.SetMaxConnections(available / 2)
 	return available / 2

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -42,6 +43,8 @@ type listener interface {
 	counters() []admin.Counter
 	// countConnections sets its field of open.
 	countConnections(open *httpapi.Listeners)
+	// rejectedConnections counts those that were refused at its limit.
+	rejectedConnections() uint64
 	// takeDescriptors limits the listener to its share of the available file descriptors, and returns that share.
 	takeDescriptors(available int) int
 	// stop closes its connections within a bounded time.
@@ -60,9 +63,13 @@ func (s *source) openListeners() []openListener {
 	return nil
 }
 
-func (b *broker) startListeners(secure *config.TLS) error {
+func (b *broker) startListeners(ctx context.Context, secure *config.TLS) error {
 	for _, kind := range optionalListeners {
-		l, err := kind.start(b, secure)
+		var l listener
+		err := startInRole(ctx, kind.name, func(context.Context) (err error) {
+			l, err = kind.start(b, secure)
+			return err
+		})
 		if err != nil {
 			return err
 		}

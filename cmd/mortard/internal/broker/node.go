@@ -76,7 +76,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		return nil, openError(c, err)
 	}
 	in.node.Store(n)
-	if err := t.Start(ctx); err != nil {
+	if err := startInRole(ctx, "peer", t.Start); err != nil {
 		err = fmt.Errorf("%w (the address is listen_peer, --listen-peer)", err)
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()

@@ -77,6 +77,8 @@ func (l rocketMQListener) countConnections(open *httpapi.Listeners) {
 	open.RocketMQ = l.Stats().Connections
 }
 
+func (l rocketMQListener) rejectedConnections() uint64 { return l.Stats().Rejected }
+
 func (l rocketMQListener) takeDescriptors(available int) int {
 	l.SetDescriptorBudget(available / 3)
 	return available / 3

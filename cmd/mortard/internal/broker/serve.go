@@ -132,11 +132,11 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.startListeners(secure); err != nil {
+	if err := b.startListeners(ctx, secure); err != nil {
 		return err
 	}
 	b.fitResources(ctx, srv)
-	if err := srv.Start(ctx); err != nil {
+	if err := startInRole(ctx, "connection", srv.Start); err != nil {
 		if o.WSAddr != "" {
 			return fmt.Errorf("%w (%sthe addresses are listen_client, --listen-client, and listen_ws, --listen-ws)", err, addrInUseHint(err))
 		}

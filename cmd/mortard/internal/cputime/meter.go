@@ -34,10 +34,10 @@ type schedstat struct{ runNs, waitNs int64 }
 // Read returns the current counts.
 func (m *Meter) Read() diagnosis.CPUCounters {
 	threads, quota := m.readThreads(), cgroup.CPUThrottling(m.Root)
-	all, steal := m.readHost()
+	all, busy, steal := m.readHost()
 	c := diagnosis.CPUCounters{
-		RunUs: threads.runNs / 1000, WaitUs: threads.waitNs / 1000,
-		HostUs: all.Microseconds(), StealUs: steal.Microseconds(),
+		RunUs: threads.runNs / 1000, WaitUs: threads.waitNs / 1000, ThreadRunUs: m.runTimes(),
+		HostUs: all.Microseconds(), BusyUs: busy.Microseconds(), StealUs: steal.Microseconds(),
 		QuotaPeriods: quota.Periods, ThrottledPeriods: quota.Throttled, ThrottledUs: quota.Time.Microseconds(),
 	}
 	var allowed unix.CPUSet
@@ -73,14 +73,26 @@ func (m *Meter) readThreads() schedstat {
 	return m.total
 }
 
-// readHost returns the time of all CPUs since the host started, and the part of it that was stolen.
-func (m *Meter) readHost() (all, steal time.Duration) {
+// runTimes returns how long each thread had run at the last reading, in microseconds.
+func (m *Meter) runTimes() map[string]int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	times := make(map[string]int64, len(m.threads))
+	for id, thread := range m.threads {
+		times[id] = thread.runNs / 1000
+	}
+	return times
+}
+
+// readHost returns the time of all CPUs since the host started, and the parts of it that were used and stolen.
+func (m *Meter) readHost() (all, busy, steal time.Duration) {
 	text, _ := fs.ReadFile(m.Root, "proc/stat")
 	var user, nice, system, idle, iowait, irq, softirq, stolen time.Duration
 	_, err := fmt.Sscanf(string(text), "cpu %d %d %d %d %d %d %d %d",
 		&user, &nice, &system, &idle, &iowait, &irq, &softirq, &stolen)
 	if err != nil {
-		return 0, 0
+		return 0, 0, 0
 	}
-	return (user + nice + system + idle + iowait + irq + softirq + stolen) * clockTick, stolen * clockTick
+	used := user + nice + system + irq + softirq
+	return (used + idle + iowait + stolen) * clockTick, used * clockTick, stolen * clockTick
 }

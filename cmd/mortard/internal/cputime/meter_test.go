@@ -19,7 +19,7 @@ func TestMeter_CountsNeverFall(t *testing.T) {
 	thread("1", "9000 6000 4\n")
 	delete(root, "proc/self/task/2/schedstat")
 	thread("3", "1000 1000 1\n") // its id was reused
-	if c := m.Read(); c.WaitUs != 18 || c.RunUs != 28 {
+	if c := m.Read(); c.WaitUs != 18 || c.RunUs != 28 || c.BusyUs != 320_000 || c.ThreadRunUs["1"] != 9 {
 		t.Errorf("the second reading is %+v", c)
 	}
 }

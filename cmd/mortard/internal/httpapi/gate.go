@@ -54,10 +54,16 @@ func (c *caller) sees(topic, group string) bool {
 	return c.Allowed(access.Need{Action: access.DescribeGroup, Topic: topic, Group: group})
 }
 
-// admit authenticates a request to the API, which is for users with a grant on some topic.
+// mayUseAPI reports whether the caller has a grant on some topic, or the monitor grant for a measurement of latency.
+func (c *caller) mayUseAPI(r *http.Request) bool {
+	measures := r.URL.Path == Prefix+latencyPath || r.URL.Path == Prefix+latencyCountersPath
+	return c.HasGrants() || (measures && c.Monitors())
+}
+
+// admit authenticates a request to the API, and checks that its user may use the API.
 func (g *Gate) admit(r *http.Request) (*caller, *huma.ErrorModel) {
 	who, refusal := g.authenticate(r)
-	if refusal == nil && !who.HasGrants() {
+	if refusal == nil && !who.mayUseAPI(r) {
 		return nil, problemOf(who.Deny("HTTP", access.Need{Action: access.Describe, Topic: "*"}))
 	}
 	return who, refusal

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -36,6 +38,15 @@ type LatencySource struct {
 	Counters func() diagnosis.LatencyCounters
 	// Registry returns nil while the node has no open data.
 	Registry func() *coord.Registry
+	Waits    WaitSource
+}
+
+// WaitSource has the waits and refusals of a node.
+type WaitSource interface {
+	// Watch samples the groups for at least d, or until ctx ends.
+	Watch(ctx context.Context, d time.Duration)
+	// Counters includes the waits that were sampled after the uptime since, unless that is 0.
+	Counters(since time.Duration) diagnosis.WaitCounters
 }
 
 // latencyWatcher reads the counters of all nodes twice, and has them diagnosed.
@@ -59,7 +70,9 @@ func newLatencyWatcher(source LatencySource, latency *stat.Latency, y *relay) *l
 type latencyCountersInput struct {
 	Topic     string `query:"topic" maxLength:"255" doc:"The topic of publish and delivery. Default: all topics"`
 	AllTopics bool   `query:"all_topics" doc:"Add the totals of each topic, if this node leads"`
-	WatchMs   int    `query:"watch_ms" minimum:"0" maximum:"300000" doc:"How long to count pauses of the process from now on"`
+	WatchMs   int    `query:"watch_ms" minimum:"0" maximum:"300000" doc:"How long to look for pauses and waits from now on"`
+
+	WaitsSinceUs int64 `query:"waits_since_us" minimum:"0" doc:"Add the waits of groups since this uptime_us"`
 }
 
 func (w *latencyWatcher) getCounters(ctx context.Context, in *latencyCountersInput) (diagnosis.LatencyCounters, error) {
@@ -72,7 +85,7 @@ func (w *latencyWatcher) getCounters(ctx context.Context, in *latencyCountersInp
 
 // checkDescribe checks that the caller may know of a topic, unless that is empty.
 func checkDescribe(who *caller, op, topic string) error {
-	if topic == "" {
+	if topic == "" || who.Monitors() {
 		return nil
 	}
 	return who.Check(op, access.Need{Action: access.Describe, Topic: topic})
@@ -80,7 +93,11 @@ func checkDescribe(who *caller, op, topic string) error {
 
 func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosis.LatencyCounters {
 	c, registry := w.source.Counters(), w.source.Registry()
-	c.PausedUs = w.pauses.read(w.stopping, time.Duration(in.WatchMs)*time.Millisecond).Microseconds()
+	watchFor := time.Duration(in.WatchMs) * time.Millisecond
+	c.PausedUs = w.pauses.read(w.stopping, watchFor).Microseconds()
+	c.Waits = new(w.source.Waits.Counters(time.Duration(in.WaitsSinceUs) * time.Microsecond))
+	c.Waits.Restrict(func(s waits.Subject) (waits.Subject, bool) { return showWait(who, in.Topic, s) })
+	w.source.Waits.Watch(w.stopping, watchFor)
 	c.TopicID = diagnosis.NoTopic
 	if in.Topic != "" {
 		c.Publish, c.Delivery = stat.Distribution{}, stat.Distribution{}
@@ -97,7 +114,7 @@ func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosi
 		return c
 	}
 	for _, t := range registry.Topics() {
-		if h := topics.Publish.Find(t.ID); h != nil && who.sees(t.Name, "") {
+		if h := topics.Publish.Find(t.ID); h != nil && (who.Monitors() || who.sees(t.Name, "")) {
 			d := h.Load()
 			c.Topics = append(c.Topics,
 				diagnosis.TopicCounters{ID: int(t.ID), Name: t.Name, Publishes: d.Count(), SumUs: d.Micros})
@@ -106,9 +123,29 @@ func (w *latencyWatcher) readOwn(who *caller, in *latencyCountersInput) diagnosi
 	return c
 }
 
+// showWait returns a wait as the caller may see it, or false if it is hidden or concerns another topic than the one
+// that is named.
+func showWait(who *caller, topic string, s waits.Subject) (_ waits.Subject, visible bool) {
+	switch {
+	case topic != "" && s.Topic != "" && s.Topic != topic:
+		return s, false
+	case who.Monitors() || who.Allowed(access.Need{Action: access.ManageCluster}):
+		return s, true
+	case s.Kind == waits.PendingTransaction: // these can belong to any topic
+		return s, false
+	case s.Topic == "":
+		return s, s.User == "" || s.User == who.User()
+	case s.User != who.User():
+		s.User, s.Name = "", "" // another user's transaction
+	}
+	return s, who.sees(s.Topic, s.Group)
+}
+
 type latencyInput struct {
 	Topic      string `query:"topic" maxLength:"255" doc:"The topic of publish and delivery. Default: all topics"`
 	DurationMs int    `query:"duration_ms" minimum:"1000" maximum:"300000" default:"1000" doc:"How long to measure"`
+
+	TargetMs float64 `query:"target_ms" minimum:"0.1" maximum:"10000" default:"20" doc:"The latency to explain"`
 }
 
 func (w *latencyWatcher) watch(ctx context.Context, in *latencyInput) (report diagnosis.LatencyReport, err error) {
@@ -120,6 +157,9 @@ func (w *latencyWatcher) watch(ctx context.Context, in *latencyInput) (report di
 		if _, ok := registry.ByName(in.Topic); !ok && !registry.Spread(in.Topic) {
 			return report, fmt.Errorf("there is no topic %q: %w", in.Topic, protocol.CodeUnknownTopic)
 		}
+	}
+	if math.IsNaN(in.TargetMs) { // which passes the checks of its range
+		return report, problem(http.StatusUnprocessableEntity, "target_ms is not a number")
 	}
 	user := who.User()
 	if _, ok := w.watches.Acquire(user, maxWatches); !ok {
@@ -144,7 +184,8 @@ func (w *latencyWatcher) watch(ctx context.Context, in *latencyInput) (report di
 	if ctx.Err() != nil {
 		return report, problem(http.StatusServiceUnavailable, "the measurement ended early: this node is stopping")
 	}
-	return diagnosis.Diagnose(in.Topic, duration, nodes), nil
+	target := time.Duration(in.TargetMs * float64(time.Millisecond)).Round(time.Microsecond)
+	return diagnosis.Diagnose(in.Topic, duration, target, nodes), nil
 }
 
 // observe reads a node's counters twice, duration apart.
@@ -156,7 +197,11 @@ func (w *latencyWatcher) observe(
 	first.WatchMs = int(duration.Milliseconds())
 	o.Before, o.Missing = w.read(ctx, node, &first)
 	if o.Missing == "" && ctxtime.Sleep(ctx, duration) == nil {
-		o.After, o.Missing = w.read(ctx, node, in)
+		second := *in
+		if o.Before.Waits != nil { // 0.7.0 refuses the parameter
+			second.WaitsSinceUs = o.Before.UptimeUs
+		}
+		o.After, o.Missing = w.read(ctx, node, &second)
 	}
 	return o
 }
@@ -173,6 +218,9 @@ func (w *latencyWatcher) read(
 	defer cancel()
 	query := url.Values{
 		"topic": {in.Topic}, "all_topics": {fmt.Sprint(in.AllTopics)}, "watch_ms": {fmt.Sprint(in.WatchMs)},
+	}
+	if in.WaitsSinceUs > 0 {
+		query.Set("waits_since_us", fmt.Sprint(in.WaitsSinceUs))
 	}
 	target := &http.Request{URL: &url.URL{Path: Prefix + latencyCountersPath, RawQuery: query.Encode()}}
 	response, err := w.relay.call(target.WithContext(ctx), who, node, false, relayedChange{})

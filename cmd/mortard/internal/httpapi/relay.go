@@ -242,7 +242,7 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	}
 	// A node without tokens, as in the rolling restart that introduces them, would give every user all grants.
 	session, known := a.opts.Gate.Access.Resume(request.Identity, "http")
-	if !known || session.User() != request.User || !session.HasGrants() {
+	if !known || session.User() != request.User {
 		return nil, false
 	}
 	if _, ok := a.relay.served.Acquire(request.User, maxServed); !ok {
@@ -259,7 +259,7 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	}
 	method := cmp.Or(request.Method, http.MethodGet)
 	r, err := http.NewRequestWithContext(ctx, method, request.URI, bytes.NewReader(request.Body))
-	if err != nil || (method != http.MethodGet && !a.changesKafkaGroup(r)) {
+	if err != nil || !who.mayUseAPI(r) || (method != http.MethodGet && !a.changesKafkaGroup(r)) {
 		return nil, false
 	}
 	r.Header.Set("Content-Type", request.ContentType)

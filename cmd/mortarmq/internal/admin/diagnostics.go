@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
@@ -80,7 +81,7 @@ func (n *nodeCollector) collect(ctx context.Context, seconds int) {
 	duration := time.Duration(seconds) * time.Second
 	n.fetch(ctx, duration+readingsTime, map[string]string{
 		"cpu.pprof": profile("profile"), "mutex.pprof": profile("mutex"), "block.pprof": profile("block"),
-		latencyFile: latencyPath("", duration),
+		latencyFile: latencyPath("", duration, diagnosis.DefaultTarget),
 	})
 	n.fetch(ctx, 0, map[string]string{"metrics-2.txt": "/metrics"})
 }

@@ -18,28 +18,33 @@ import (
 const readingsTime = 6 * time.Second
 
 // latencyPath returns the route at which any node measures all nodes. topic may be empty.
-func latencyPath(topic string, duration time.Duration) string {
+func latencyPath(topic string, duration, target time.Duration) string {
 	query := url.Values{"duration_ms": {strconv.FormatInt(duration.Milliseconds(), 10)}}
 	if topic != "" {
 		query.Set("topic", topic)
+	}
+	if target != diagnosis.DefaultTarget { // 0.7.0 refuses the parameter
+		query.Set("target_ms", strconv.FormatFloat(float64(target.Microseconds())/1000, 'f', -1, 64))
 	}
 	return "/api/v1/latency?" + query.Encode()
 }
 
 // Latency has one of the nodes in --admin measure the latency of a topic, or of all topics if that is empty.
-func (c Client) Latency(ctx context.Context, topic string, duration time.Duration) (*diagnosis.LatencyReport, error) {
+func (c Client) Latency(
+	ctx context.Context, topic string, duration, target time.Duration,
+) (*diagnosis.LatencyReport, error) {
 	web, err := c.transport()
 	if err != nil {
 		return nil, err
 	}
 	web.token = sync.OnceValues(web.token) // its file may be a pipe
-	host, err := c.findMeasuringNode(ctx, web)
+	host, err := c.findMeasuringNode(ctx, web, target != diagnosis.DefaultTarget)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, duration+readingsTime+c.inv.Timeout)
 	defer cancel()
-	r, err := web.get(ctx, web.scheme+"://"+host+latencyPath(topic, duration))
+	r, err := web.get(ctx, web.scheme+"://"+host+latencyPath(topic, duration, target))
 	var requestErr *url.Error
 	switch {
 	case errors.Is(err, ErrNotFound) && topic != "":
@@ -60,7 +65,7 @@ func (c Client) Latency(ctx context.Context, topic string, duration time.Duratio
 }
 
 // findMeasuringNode returns the first admin address to show that it is up and can measure latency.
-func (c Client) findMeasuringNode(ctx context.Context, web *transport) (string, error) {
+func (c Client) findMeasuringNode(ctx context.Context, web *transport, hasTarget bool) (string, error) {
 	hosts, err := c.inv.AdminHosts()
 	if err != nil {
 		return "", err
@@ -74,7 +79,11 @@ func (c Client) findMeasuringNode(ctx context.Context, web *transport) (string, 
 	results := make(chan result, len(hosts))
 	for _, host := range hosts {
 		go func() {
-			_, err := web.get(ctx, web.scheme+"://"+host+"/api/v1/latency/counters")
+			r, err := web.get(ctx, web.scheme+"://"+host+"/api/v1/latency/counters")
+			var counters diagnosis.LatencyCounters
+			if err == nil && hasTarget && json.Unmarshal(r.body, &counters) == nil && counters.Waits == nil {
+				err = exit.Refusedf("%s runs 0.7.0, which has no --target: upgrade the broker", host)
+			}
 			results <- result{host, err}
 		}()
 	}

@@ -383,6 +383,7 @@ export interface LatencyReport {
   publish: Percentiles;
   delivery: Percentiles;
   missing: { node_id: number; reason: string }[];
+  waits: { kind: string; topic?: string; group?: string; summary: string; remedy: string }[];
   warnings?: { kind: string; node_id: number; summary: string; remedy: string }[];
 }
 

@@ -51,9 +51,9 @@ var usages = map[string]usage{
 	"get-memory":       {tagCluster, "Needs `admin` on `*`."},
 	"accept-clock":     {tagCluster, "Needs `admin` on `*`. A node with peers responds with 409."},
 
-	"get-latency": {tagCluster, "Needs any grant, on `topic` if that is given. " +
+	"get-latency": {tagCluster, "Needs `monitor`, or any grant, on `topic` if that is given. " +
 		"The response comes after `duration_ms`. Every node asks all others, so `node` has no effect."},
-	"get-latency-counters": {tagCluster, "Needs any grant, on `topic` if that is given. " +
+	"get-latency-counters": {tagCluster, "Needs `monitor`, or any grant, on `topic` if that is given. " +
 		"`/latency` compares two of these."},
 
 	"list-topics":     {tagTopics, anyGrant},

@@ -8,6 +8,11 @@ var latencyTypes = map[string]goType{
 	"diagnosis.MissingNode":   {about: "A node without figures for the interval"},
 	"diagnosis.TopicLatency":  {about: "The publish requests to a topic in the interval"},
 
+	"diagnosis.Wait":         {about: "Something that held or refused messages in the interval"},
+	"diagnosis.WaitCounters": {about: "What a node knows of the waits that no latency histogram shows"},
+	"diagnosis.HeldMessages": {about: "The longest wait of a group's messages for one reason"},
+	"waits.WaitCount":        {about: "The waits or refusals of one kind since the process started"},
+
 	"diagnosis.LatencyWarning":    {about: "A problem of a node, whether or not it delays clients"},
 	"diagnosis.ShardDiskStalls":   {about: "A shard's stalled journal writes in the interval"},
 	"diagnosis.DiskStallCounters": {about: "A shard's stalled journal writes, including one in progress"},

@@ -25,6 +25,7 @@ export function latencyCard(signal, topic) {
       ...(report.warnings ?? []).map((warning) => notice("warn", `${warning.summary} ${warning.remedy}`)),
       percentileTable(report),
       report.cause === "none" && muted(report.summary),
+      ...report.waits.map((wait) => notice("warn", `${wait.summary} ${wait.remedy}`)),
       ...report.missing.map((node) => muted(`Not measured: ${node.reason}.`)),
     ];
   }));
