@@ -71,13 +71,13 @@ func TestWatcher_FindsALowerBoundOfTheWait(t *testing.T) {
 		broker
 		least, most time.Duration
 	}{
-		"busy, with new messages in each sample": {broker{sample: deliversAfter(2 * ms)}, 0, 0},
-		"a short wait":                           {broker{sample: deliversAfter(13 * ms)}, 6 * ms, 13 * ms},
-		"a slow worker":                          {broker{sample: deliversAfter(8000 * ms)}, 7800 * ms, 8000 * ms},
-		"automatic commits":                      {broker{committed: commitsEvery(5*time.Second, 200*ms)}, 0, 0},
-		"a commit each minute":                   {broker{committed: commitsEvery(time.Minute, 200*ms)}, 0, 0},
-		"commits that trail":                     {broker{committed: commitsEvery(5*time.Second, 3000*ms)}, 1500 * ms, 3000 * ms},
-		"no commit for a long time":              {broker{committed: commitsEvery(time.Hour, 0)}, 65 * time.Second, 70 * time.Second},
+		"busy and keeping up":       {broker{sample: deliversAfter(2 * ms)}, 0, 0},
+		"a short wait":              {broker{sample: deliversAfter(13 * ms)}, 6 * ms, 13 * ms},
+		"a slow worker":             {broker{sample: deliversAfter(8000 * ms)}, 7800 * ms, 8000 * ms},
+		"automatic commits":         {broker{committed: commitsEvery(5*time.Second, 200*ms)}, 0, 0},
+		"a commit each minute":      {broker{committed: commitsEvery(time.Minute, 200*ms)}, 0, 0},
+		"commits that trail":        {broker{committed: commitsEvery(5*time.Second, 3000*ms)}, 1500 * ms, 3000 * ms},
+		"no commit for a long time": {broker{committed: commitsEvery(time.Hour, 0)}, 65 * time.Second, 70 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if got := longestWait(t, c.start(), 70*time.Second); got < c.least || got > c.most {
