@@ -40,6 +40,7 @@ func prepareLaggingGroups(t *testing.T, mortard string) *site.Fixture {
 	p, err := c.NewProducer(ctx, "backlog", client.ProducerOptions{})
 	check(t, err)
 	for range *timeLagGroups / 2 {
+		// Waiting for each message keeps them in separate batches.
 		_, err := p.Send(ctx, client.Record{Value: make([]byte, messageBytes)})
 		check(t, err)
 	}
@@ -115,26 +116,37 @@ func quietP99(t *testing.T, f *site.Fixture) time.Duration {
 	return latencies[messages*99/100]
 }
 
+// compareWithBase lets the base and this build take turns on the same data.
+func compareWithBase(t *testing.T) {
+	const rounds = 3
+	f := prepareLaggingGroups(t, *timeLagBase)
+	measure := func(mortard string) time.Duration {
+		f.Nodes[0].Binary = mortard
+		defer f.Stop(0)
+		return quietP99(t, f)
+	}
+	var got, base []time.Duration
+	for range rounds {
+		base = append(base, measure(*timeLagBase))
+		got = append(got, measure(site.Mortard()))
+	}
+	t.Logf("the quiet topic's p99 is %v, and %v on the base", got, base)
+	slices.Sort(got)
+	slices.Sort(base)
+	if got[rounds/2] > base[rounds/2]*3/2 {
+		t.Error("the median is over 1.5 times the base's")
+	}
+}
+
+// This test checks the rate of reads, or with -timelag.base their effect on latency.
 func TestSoakTimeLag_ManyLaggingGroupsDoNotDelayAQuietTopic(t *testing.T) {
 	testsize.Soak(t)
-	const rounds, readsPerSecond = 3, 2 * 128
-	f := prepareLaggingGroups(t, "")
 	if *timeLagBase != "" {
-		base := prepareLaggingGroups(t, *timeLagBase)
-		var got, want []time.Duration
-		for range rounds {
-			want = append(want, quietP99(t, base))
-			base.Stop(0)
-			got = append(got, quietP99(t, f))
-			f.Stop(0)
-		}
-		t.Logf("the quiet topic's p99 is %v, and %v on the base", got, want)
-		slices.Sort(got)
-		slices.Sort(want)
-		if got[rounds/2] > want[rounds/2]*3/2 {
-			t.Error("the median is over 1.5 times the base's")
-		}
+		compareWithBase(t)
+		return
 	}
+	const readsPerSecond = 2 * 128
+	f := prepareLaggingGroups(t, "")
 	start := time.Now()
 	t.Logf("the quiet topic's p99 is %v", quietP99(t, f))
 	await.Until(t, "every group has a time lag", func() error {

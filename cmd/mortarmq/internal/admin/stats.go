@@ -83,7 +83,7 @@ func (c Client) Describe(ctx context.Context, topic string, group string) (*Repo
 	if c.Fetch(ctx, "/stats", query, s) != nil {
 		return nil, err // the first error is more informative
 	}
-	c.inv.Note("a follower responded, so member connections are not shown; %s", c.whyNoLeader(err))
+	c.inv.Note("a follower responded, so time lags and member connections are not shown; %s", c.whyNoLeader(err))
 	return c.widenToShow(ctx, s, query)
 }
 
