@@ -37,7 +37,7 @@ type Pool struct {
 	limitBytes     int64
 	maxCachedBytes int64
 	// targetBytes may be nil; see SetTarget.
-	targetBytes *atomic.Int64
+	targetBytes atomic.Pointer[atomic.Int64]
 	// heap supplies the memory of slabs. If it is nil, the memory is mapped from the kernel.
 	heap *Heap
 
@@ -90,18 +90,15 @@ func (p *Pool) SetPoison(on bool) { p.poisonOnRelease.Store(on) }
 
 // SetTarget gives the pool a size that the caller may change at any time. Before the pool grows beyond it, it frees the
 // slabs that it keeps for reuse. A target refuses no slab, and nil or 0 means none.
-func (p *Pool) SetTarget(bytes *atomic.Int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.targetBytes = bytes
-}
+func (p *Pool) SetTarget(bytes *atomic.Int64) { p.targetBytes.Store(bytes) }
 
-// evictionThreshold returns the size beyond which free slabs are unmapped to make space. The caller holds mu.
-func (p *Pool) evictionThreshold() int64 {
-	if p.targetBytes == nil {
+// Target returns the size beyond which free slabs are unmapped to make space. It is at most Limit.
+func (p *Pool) Target() int64 {
+	target := p.targetBytes.Load()
+	if target == nil {
 		return p.limitBytes
 	}
-	return min(cmp.Or(p.targetBytes.Load(), p.limitBytes), p.limitBytes)
+	return min(cmp.Or(target.Load(), p.limitBytes), p.limitBytes)
 }
 
 // Limit returns the bound in bytes given to NewPool.
@@ -156,7 +153,7 @@ func (p *Pool) getWholeSlab(class int) *Slab {
 		p.mu.Unlock()
 		return s
 	}
-	victims := p.evict(p.mappedBytes + size - p.evictionThreshold())
+	victims := p.evict(p.mappedBytes + size - p.Target())
 	if p.mappedBytes+size > p.limitBytes {
 		p.mu.Unlock()
 		unmapAll(victims)

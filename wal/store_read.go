@@ -394,7 +394,10 @@ const (
 // hasReadMemory reports whether reads may take that many more bytes from the pool.
 func (s *Store) hasReadMemory(bytes int64) bool {
 	p := s.o.Pool
-	return p.InUse()+bytes <= p.Limit()-min(appendReserveBytes, p.Limit()*3/8)
+	// Rounds may keep half of the limit whatever the target is, and reads must still fit beside them.
+	usable := p.Limit() - min(appendReserveBytes, p.Limit()*3/8)
+	lowered := max(p.Target(), p.Limit()/2+2*lightReadReserveBytes)
+	return p.InUse()+bytes <= min(usable, lowered)
 }
 
 // LacksReadMemory reports whether a bulk read of MaxReadBytes would now fail with ErrNoMemory.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -505,6 +506,34 @@ func TestStoreRead_BulkReadsLeaveMemoryForOthers(t *testing.T) {
 	}
 	for _, c := range append(held, light) {
 		c.Release()
+	}
+	n.close()
+}
+
+func TestStoreRead_FollowsALoweredTarget(t *testing.T) {
+	var target atomic.Int64
+	pool := ring.NewPool(384 << 20)
+	pool.SetTarget(&target)
+	n := filled(t, smallStore(pool), 40, 900)
+	var held []*ring.Slab
+	for _, step := range []struct {
+		usedMiB, targetMiB int64
+		want               error
+	}{{192, 108, nil}, {224, 108, ErrNoMemory}, {224, 384, nil}} {
+		for pool.InUse() < step.usedMiB<<20 {
+			held = append(held, pool.Get(2<<20))
+		}
+		target.Store(step.targetMiB << 20)
+		c, err := n.read(ReadRequest{Stream: p0, From: 1, Bulk: true})
+		if !errors.Is(err, step.want) {
+			t.Errorf("%+v: got %v", step, err)
+		}
+		if c != nil {
+			c.Release()
+		}
+	}
+	for _, slab := range held {
+		slab.Release()
 	}
 	n.close()
 }
