@@ -17,13 +17,18 @@ import (
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	// total is nil unless the metric has a topic or group label.
-	total *totalRule
+	// total and column are nil unless the metric has a topic or group label.
+	total  *totalRule
+	column *columnSpec
 }
 
 func newMetric(kind prometheus.ValueType, name, help string, labels []string) metric {
 	name = "mortarmq_" + name
-	return metric{prometheus.NewDesc(name, help, labels, nil), kind, newTotalRule(name, help, labels)}
+	m := metric{desc: prometheus.NewDesc(name, help, labels, nil), kind: kind, total: newTotalRule(name, help, labels)}
+	if m.total != nil {
+		m.column = newColumnSpec(kind, name, help, labels)
+	}
+	return m
 }
 
 func gauge(name, help string, labels ...string) metric {
@@ -89,6 +94,8 @@ var (
 // collector turns snapshots into metrics. It describes nothing beforehand, for the source may bring names of its own.
 type collector struct {
 	source Source
+	// table gets the series of topics and groups.
+	table *seriesTable
 	// At most one of these is set. only leaves out the topics that do not match it.
 	only   access.Patterns
 	totals *totals
@@ -111,6 +118,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	snap, err := c.source.Snapshot(ctx, q)
 	e := newEmitter(ch)
+	e.table = c.table
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
 		e.emit(ready, 0)
@@ -158,6 +166,7 @@ type emitter struct {
 	seen   map[series]bool
 	extras map[string]*prometheus.Desc // by name and label names
 	sums   *summation                  // set in a scrape of totals
+	table  *seriesTable                // may be nil
 }
 
 func newEmitter(ch chan<- prometheus.Metric) *emitter {
@@ -171,6 +180,10 @@ type series struct {
 
 func (e *emitter) emit(m metric, value float64, labels ...string) {
 	if e.sums != nil && e.sums.add(m, value, labels) {
+		return
+	}
+	if e.table != nil && m.column != nil {
+		e.table.add(m.column, value, labels)
 		return
 	}
 	key := series{m.desc, strings.Join(labels, "\x00")}

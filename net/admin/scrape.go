@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/klauspost/compress/gzhttp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -78,7 +78,7 @@ type scraper struct {
 	diagnostics Diagnostics // may be nil
 }
 
-func newScraper(opts *Options) *scraper {
+func newScraper(opts *Options) http.Handler {
 	s := &scraper{source: opts.Source, log: opts.Logger, running: make(chan struct{}, maxScrapes)}
 	s.common = []prometheus.Collector{
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
@@ -87,7 +87,8 @@ func newScraper(opts *Options) *scraper {
 		s.common = append(s.common, diagnosticsCollector{opts.Diagnostics})
 		s.diagnostics = opts.Diagnostics
 	}
-	return s
+	compressing, _ := gzhttp.NewWrapper(gzhttp.EnableZstd(false)) // fails only for invalid options
+	return compressing(s)
 }
 
 func (s *scraper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +105,7 @@ func (s *scraper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.StatusServiceUnavailable)
 		return
 	}
-	c := collector{source: s.source}
+	c := collector{source: s.source, table: newSeriesTable()}
 	if wanted.totals {
 		c.totals = s.totals.except(wanted.topics)
 	} else {
@@ -116,15 +117,10 @@ func (s *scraper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if source, ok := s.source.(RegistrySource); ok && s.diagnostics != nil && len(wanted.latency) > 0 {
 		registry.MustRegister(topicLatencyCollector{source, &s.diagnostics.Latency().Topics, wanted.latency})
 	}
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-		ErrorLog: promLogger{s.log},
-		// The runtime's metrics are wanted most when the broker does not respond.
-		ErrorHandling: promhttp.ContinueOnError,
-	}).ServeHTTP(w, r)
-}
-
-type promLogger struct{ log *slog.Logger }
-
-func (l promLogger) Println(v ...any) {
-	l.log.Warn("metrics collection failed", logevent.MetricsFailed.Attr(), "error", fmt.Sprint(v...))
+	// The runtime's metrics are wanted most when the broker does not respond, so an error does not end the scrape.
+	gathered, err := registry.Gather()
+	err = errors.Join(err, writeExposition(w, r, gathered, c.table))
+	if err != nil {
+		s.log.Warn("metrics collection failed", logevent.MetricsFailed.Attr(), "error", err)
+	}
 }
