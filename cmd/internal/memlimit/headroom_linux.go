@@ -75,7 +75,7 @@ func (m *HeadroomMeter) measure() headroom.Measurement {
 // headroom returns what is left beside so much live state, and so much memory outside the heap.
 func (p Plan) headroom(stateBytes, offHeapBytes int64) headroom.Measurement {
 	usable := p.Limit
-	if p.Source == FromCgroup {
+	if p.host.Cgroup < p.host.Installed { // also beside a lower memory_limit_bytes, which state has always been able to exceed
 		usable = max(usable, p.host.Cgroup/100*minUsablePercent)
 	}
 	// The rest of the heap is for garbage.
