@@ -63,7 +63,7 @@ func sampleOpenTransactions(s *Service, sample *waits.Sample) {
 			Subject:   waits.Subject{Kind: waits.OpenTransaction, Topic: t.Name, Name: first.ID, User: first.Owner},
 			Partition: int(p.id), Messages: uint64(p.Last - p.StableEnd()),
 			Oldest: uint64(p.StableEnd()) + 1, Newest: uint64(p.Last),
-			Age: s.loops[p.journal].sinceWallMs(first.StartedMs),
+			Age: timeBetweenMs(first.StartedMs, s.loops[p.journal].wallMs),
 		}
 		if len(p.readers) == 0 {
 			sample.Add(h)
@@ -75,9 +75,9 @@ func sampleOpenTransactions(s *Service, sample *waits.Sample) {
 	}
 }
 
-// sinceWallMs returns the time since ms, in Unix milliseconds, or 0 if that is in the future.
-func (t *turnTime) sinceWallMs(ms uint64) time.Duration {
-	return time.Duration(t.wallMs-min(ms, t.wallMs)) * time.Millisecond
+// timeBetweenMs returns the time between two Unix times in milliseconds, or 0 if from is the later one.
+func timeBetweenMs(from, to uint64) time.Duration {
+	return time.Duration(to-min(from, to)) * time.Millisecond
 }
 
 // waitFinder explains why messages of one group wait.
@@ -179,7 +179,7 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 	}
 	if span, ok := cur.DueSpan(0); ok && span.Next.DueMs() < d.wallMs {
 		h.Messages++ // a span knows only its first due time
-		h.Overdue = max(h.Overdue, d.sinceWallMs(span.Next.DueMs()))
+		h.Overdue = max(h.Overdue, timeBetweenMs(span.Next.DueMs(), d.wallMs))
 	}
 	if n := countUnreachedDue(rd); n > 0 {
 		h.Messages += n
