@@ -72,7 +72,7 @@ func (c *container) record(err error) (served bool) {
 		return false
 	case err == nil:
 		c.served.Add(1)
-	case errors.Is(err, errRefused):
+	case errors.Is(err, errRefused), strings.Contains(err.Error(), "raise the broker's memory limit"):
 		if c.refused.Add(1) == 1 {
 			c.t.Log(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
@@ -31,10 +32,14 @@ func storeBacklog(c *container, p port) {
 // pausedConsumers has n consumers each ask for the backlog, and stop reading. Other clients must still be served.
 func pausedConsumers(c *container, p port, n int) {
 	storeBacklog(c, p)
+	c.createTopic("dense")
 	// Consumers that arrive at once would share a budget, and get smaller responses.
 	beginBacklogs(c, p, []string{"backlog"}, n, 8*time.Second)
+	c.t.Logf("with the consumers paused, the peak is %v", c.meters[0].sample())
+	// A full cgroup only slows its sockets. It kills the broker when that needs more memory, as for this small request.
+	producer := c.connect(portNamed("kafka"), 1)[0]
+	check(c.t, store(producer, encodeProduce("dense", denseBatch(batch.Zstd))))
 	c.passMessage(listeners[0], "quiet", 1000)
-	check(c.t, c.user(listeners[0], 0, plainDial).publish(c.ctx, "quiet", filler[:15_000_000]))
 }
 
 // fewPausedConsumers has n consumers pause one after another. They fit, so none may be refused. Then producers arrive.
