@@ -3,6 +3,7 @@ package admin
 import (
 	"bytes"
 	"io"
+	"iter"
 	"maps"
 	"net/http"
 	"slices"
@@ -11,8 +12,17 @@ import (
 	"github.com/prometheus/common/expfmt"
 )
 
-// seriesPerChunk is how many series of a column are in memory while it is written as text.
-const seriesPerChunk = 1000
+// A family is encoded in chunks of so many series. Text hides that, but protobuf needs a message for each chunk.
+const (
+	seriesPerChunk   = 1000
+	seriesPerMessage = 100_000
+)
+
+// lazyFamily is a family whose further series, if it has any, are created as they are written.
+type lazyFamily struct {
+	*dto.MetricFamily
+	further iter.Seq[*dto.Metric]
+}
 
 // exposition writes the response to a scrape.
 type exposition struct {
@@ -28,19 +38,16 @@ func writeExposition(w http.ResponseWriter, r *http.Request, gathered []*dto.Met
 	w.Header().Add("Vary", "Accept")
 	w.Header().Set("Content-Type", string(e.format))
 
-	families := map[string]*dto.MetricFamily{}
-	for name, c := range table.columns {
-		families[name] = c.emptyFamily()
-	}
+	families := table.families()
 	for _, family := range gathered { // a total has the name of its parts
-		families[family.GetName()] = family
+		families[family.GetName()] = lazyFamily{family, families[family.GetName()].further}
 	}
 	wanted := r.URL.Query()["name[]"]
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		if len(wanted) > 0 && !slices.Contains(wanted, name) {
 			continue
 		}
-		if err := e.writeFamily(families[name], table.columns[name]); err != nil {
+		if err := e.writeFamily(families[name]); err != nil {
 			return err
 		}
 		delete(families, name)
@@ -48,18 +55,18 @@ func writeExposition(w http.ResponseWriter, r *http.Request, gathered []*dto.Met
 	return nil
 }
 
-// writeFamily writes a family, with the further series in c, which may be nil.
-func (e *exposition) writeFamily(family *dto.MetricFamily, c *column) error {
-	if c == nil {
+func (e *exposition) writeFamily(lazy lazyFamily) error {
+	family := lazy.MetricFamily
+	if lazy.further == nil {
 		return e.writeChunk(family, false)
 	}
 	isText, continued := e.format.FormatType() == expfmt.TypeTextPlain, false
-	for m := range c.series() {
-		if isText && len(family.Metric) >= seriesPerChunk {
+	for m := range lazy.further {
+		if n := len(family.Metric); n >= seriesPerMessage || (isText && n >= seriesPerChunk) {
 			if err := e.writeChunk(family, continued); err != nil {
 				return err
 			}
-			family.Metric, continued = family.Metric[:0], true
+			family.Metric, continued = family.Metric[:0], isText
 		}
 		family.Metric = append(family.Metric, m)
 	}

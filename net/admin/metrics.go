@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -166,7 +165,7 @@ type emitter struct {
 	seen   map[series]bool
 	extras map[string]*prometheus.Desc // by name and label names
 	sums   *summation                  // set in a scrape of totals
-	table  *seriesTable                // may be nil
+	table  *seriesTable                // set if there are series of topics or groups
 }
 
 func newEmitter(ch chan<- prometheus.Metric) *emitter {
@@ -298,10 +297,11 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	for _, h := range t.RetentionHolds {
 		e.emit(groupHeld, float64(h.Bytes), t.Name, h.Group)
 	}
-	for i, p := range t.Parts {
-		n := strconv.Itoa(i)
-		e.emit(partitionDepth, float64(p.Depth), t.Name, n)
-		e.emit(partitionFirst, float64(p.FirstSeq), t.Name, n)
-		e.emit(partitionLast, float64(p.LastSeq), t.Name, n)
+	if e.sums == nil || e.sums.isExcepted(t.Name, "") {
+		e.table.partitions.add(t)
+		return
+	}
+	for _, p := range t.Parts { // their other metrics have no total
+		e.emit(partitionDepth, float64(p.Depth), t.Name, "")
 	}
 }

@@ -38,6 +38,7 @@ func newColumnSpec(kind prometheus.ValueType, name, help string, labels []string
 type seriesTable struct {
 	columns      map[string]*column // by name
 	rowsByLabels map[labelTuple]*rowSet
+	partitions   partitionsByTopic
 }
 
 // rowSet numbers the label values of the metrics that have the same label names.
@@ -56,7 +57,23 @@ type column struct {
 }
 
 func newSeriesTable() *seriesTable {
-	return &seriesTable{columns: map[string]*column{}, rowsByLabels: map[labelTuple]*rowSet{}}
+	return &seriesTable{
+		columns: map[string]*column{}, rowsByLabels: map[labelTuple]*rowSet{}, partitions: partitionsByTopic{},
+	}
+}
+
+// families returns the metrics that have series, by their name.
+func (t *seriesTable) families() map[string]lazyFamily {
+	families := map[string]lazyFamily{}
+	for name, c := range t.columns {
+		families[name] = lazyFamily{c.emptyFamily(), c.series()}
+	}
+	if len(t.partitions) > 0 {
+		for m := range partitionValues {
+			families[m.column.name] = lazyFamily{m.column.emptyFamily(), t.partitions.series(m)}
+		}
+	}
+	return families
 }
 
 // add stores a series, unless it has a value already.
@@ -110,7 +127,7 @@ func (r *rowSet) sorted() []int {
 	return r.order
 }
 
-func (c *column) emptyFamily() *dto.MetricFamily {
+func (c *columnSpec) emptyFamily() *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &c.name, Help: &c.help, Type: c.kind.ToDTO()}
 }
 
@@ -118,22 +135,22 @@ func (c *column) emptyFamily() *dto.MetricFamily {
 func (c *column) series() iter.Seq[*dto.Metric] {
 	return func(yield func(*dto.Metric) bool) {
 		for _, row := range c.rows.sorted() {
-			if row < len(c.present) && c.present[row] && !yield(c.seriesAt(row)) {
+			if row < len(c.present) && c.present[row] && !yield(c.newSeries(&c.rows.labels[row], c.values[row])) {
 				return
 			}
 		}
 	}
 }
 
-func (c *column) seriesAt(row int) *dto.Metric {
+func (c *columnSpec) newSeries(labels *labelTuple, value float64) *dto.Metric {
 	m := &dto.Metric{Label: make([]*dto.LabelPair, len(c.labelOrder))}
 	for i := range m.Label {
-		m.Label[i] = &dto.LabelPair{Name: &c.labelNames[i], Value: &c.rows.labels[row][i]}
+		m.Label[i] = &dto.LabelPair{Name: &c.labelNames[i], Value: &labels[i]}
 	}
 	if c.kind == prometheus.CounterValue {
-		m.Counter = &dto.Counter{Value: &c.values[row]}
+		m.Counter = &dto.Counter{Value: &value}
 	} else {
-		m.Gauge = &dto.Gauge{Value: &c.values[row]}
+		m.Gauge = &dto.Gauge{Value: &value}
 	}
 	return m
 }
