@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -302,19 +303,19 @@ func TestAdmin_ReportsDueMessagesHandoversAndRetentionHolds(t *testing.T) {
 }
 
 func TestMetrics_ARecreatedTopicWinsEvenWithALowerID(t *testing.T) {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		(&emitter{ch: ch, seen: map[series]bool{}}).coord(&coord.Stats{
-			Topics: []coord.TopicStats{{ID: 1, Name: "t", State: "active", Produced: 1}, {ID: 9, Name: "t", State: "deleting", Produced: 9}},
-			Groups: []coord.GroupStats{{Name: "g", Topic: "t", TopicID: 1, Retries: 1}, {Name: "g", Topic: "t", TopicID: 9, Retries: 9}},
-		})
-	}))
-	families, err := registry.Gather()
-	got := map[string]float64{}
-	for _, f := range families {
-		got[f.GetName()] = f.GetMetric()[0].GetCounter().GetValue()
-	}
-	if err != nil || got["mortarmq_topic_messages_produced_total"] != 1 || got["mortarmq_group_retries_total"] != 1 {
-		t.Errorf("%v, %v", got, err)
+	e := newEmitter(make(chan prometheus.Metric, 100))
+	e.table = newSeriesTable()
+	e.coord(&coord.Stats{
+		Topics: []coord.TopicStats{
+			{ID: 1, Name: "t", State: "active", Produced: 1, Parts: []coord.PartitionStats{{LastSeq: 1}}},
+			{ID: 9, Name: "t", State: "deleting", Produced: 9, Parts: []coord.PartitionStats{{LastSeq: 9}}},
+		},
+		Groups: []coord.GroupStats{{Name: "g", Topic: "t", TopicID: 1, Retries: 1}, {Name: "g", Topic: "t", TopicID: 9, Retries: 9}},
+	})
+	for _, m := range []metric{produced, groupRetries, partitionLast} {
+		got := slices.Collect(e.table.families()[m.column.name].further)
+		if len(got) != 1 || got[0].GetCounter().GetValue()+got[0].GetGauge().GetValue() != 1 {
+			t.Errorf("%s: %v", m.column.name, got)
+		}
 	}
 }

@@ -59,7 +59,7 @@ const (
 
 var waitRules = map[waits.Kind]waitRule{
 	waits.Consumers: heldRule("the consumers are busy, or do not ask for more",
-		"Add consumers, raise their concurrency or credit, or look for a slow handler."),
+		"Look for a slow handler, raise the concurrency or credit, or add consumers and, if they would be spares, partitions."),
 	waits.Unacknowledged: clientRule("the consumers have them, and have not acknowledged them",
 		"Unless each message takes that long, raise the consumers' concurrency, or look for a slow handler."),
 	waits.NoMembers: stoppedRule("no consumer is connected", "Start a consumer, or delete the group if it is unused."),
@@ -135,7 +135,7 @@ func describeHeld(w *Wait, reason string) string {
 	case w.Kind == waits.OpenTransaction:
 		return fmt.Sprintf("%s. It had been open for %s.", s, millisecondsText(w.AgeMs))
 	}
-	return fmt.Sprintf("%s. The group's lag was %s.", s, millisecondsText(w.AgeMs))
+	return fmt.Sprintf("%s. The group's time lag was %s.", s, millisecondsText(w.AgeMs))
 }
 
 func describeRefusals(w *Wait, reason string) string {

@@ -30,7 +30,8 @@ func CancelCommand(inv *invocation.Invocation) *cobra.Command {
 		Short:      "Keep consumer groups from starting a message",
 		Long: `Cancel a message, so that no consumer group starts it again, not even a new or reset one. It gets no
 dead letter, and its id is free again. Cancelling twice succeeds. The message is not erased: 'find',
-'sub' without a group and Kafka consumers outside share groups still get it.
+'sub' without a group and Kafka consumers outside share groups still get it. A repeated cancel by
+--id alone also cancels a replacement with that id.
 
 --id finds a message of 'pub --dedup' while its id is held. Repeat the --key, --murmur2 or --partition
 that it was published with. --partition and --sequence name any message, and --id must then be its id.
