@@ -21,6 +21,8 @@ const (
 	minClientDivisor = 4
 	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
 	headroomDivisor = 3
+	// If that would get a container killed, a sixteenth has to do.
+	minHeadroomDivisor = 16
 
 	// A collection occupies every CPU for tens of milliseconds, and with Go's default a small heap needs one every few
 	// thousand requests. So the garbage may reach 1/garbageDivisor of the heap's limit, up to maxGarbageBytes.
@@ -105,7 +107,7 @@ func (g *Governor) adjust(live int64) {
 	g.stateBytes = state
 	g.Pool.Resize(max(min(p.ClientBytes, heap/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
 
-	wanted := max(heap, live+live/headroomDivisor)
+	wanted := max(heap, min(live+live/headroomDivisor, p.maxHeapBytes()-g.socketBytes), live+live/minHeadroomDivisor)
 	if g.setSoftLimit != nil && wanted != g.softLimit {
 		g.softLimit = wanted
 		g.setSoftLimit(wanted)

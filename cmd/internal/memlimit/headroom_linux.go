@@ -36,6 +36,12 @@ func MeasureHeadroom(ctx context.Context, g *Governor) *HeadroomMeter {
 	return m
 }
 
+// FollowPlan applies a changed limit at once, and asks for a collection to measure the latest creations.
+func (m *HeadroomMeter) FollowPlan() {
+	m.Gate.Update(m.measure())
+	m.Request()
+}
+
 // Request asks for a new measurement, and does not wait for it.
 func (m *HeadroomMeter) Request() {
 	select {

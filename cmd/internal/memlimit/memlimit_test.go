@@ -99,6 +99,19 @@ func TestGovernor_MakesSpaceForTheBrokersState(t *testing.T) {
 	}
 }
 
+func TestGovernor_CollectsMoreOftenInANearlyFullContainer(t *testing.T) {
+	g := &Governor{
+		Pool: budget.NewPool(0, nil), log: slog.New(slog.DiscardHandler), setSoftLimit: func(int64) int64 { return 0 },
+		plan: New(Host{Installed: 64 << 30, Cgroup: 512 * mib}, Settings{}, 1),
+	}
+	for live, want := range map[int64]int64{100: 332, 300: 400, 360: 418, 416: 442} {
+		g.adjust(live * mib)
+		if g.softLimit != want*mib {
+			t.Errorf("with %d MiB live, the soft limit is %d MiB, want %d", live, g.softLimit/mib, want)
+		}
+	}
+}
+
 func TestGovern_FollowsEachCollection(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "off")
 	t.Setenv("GOGC", "100")

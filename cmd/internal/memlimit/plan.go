@@ -1,7 +1,10 @@
 // Package memlimit divides a broker's memory limit among its shards, Go's heap and the budgets of its clients.
 package memlimit
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 const mib = 1 << 20
 
@@ -108,6 +111,14 @@ func (p Plan) withCgroupLimit(limit int64) Plan {
 }
 
 func (p Plan) offHeapBytes() int64 { return overheadBytes + int64(p.Shards)*p.ShardBytes }
+
+// maxHeapBytes returns the heap that fills the container while the shards use half of their memory.
+func (p Plan) maxHeapBytes() int64 {
+	if p.host.Cgroup >= p.host.Installed {
+		return math.MaxInt64
+	}
+	return p.host.Cgroup - overheadBytes - int64(p.Shards)*p.ShardBytes/2
+}
 
 // Check refuses a limit that the user has set below what a light load needs.
 func (p Plan) Check() error {

@@ -40,7 +40,7 @@ func newMemory(ctx context.Context, c *config.Config, log *slog.Logger) *memory 
 	m.sockets = sockmem.NewLimiter(m.Governor, log)
 	go m.FollowCgroup(ctx, os.DirFS("/"), func(p memlimit.Plan) {
 		m.sockets.Refit()
-		m.headroom.Request()
+		m.headroom.FollowPlan()
 		m.logPlan(p)
 	})
 	return m
