@@ -22,6 +22,8 @@ type Query struct {
 	Topic, Group string
 	// Filter, if not nil, limits the topics and groups further.
 	Filter *Filter
+	// OmitGroupParts leaves out GroupStats.Parts, which take most of the memory.
+	OmitGroupParts bool
 }
 
 // Filter selects topics and groups by name.
@@ -179,6 +181,8 @@ type GroupStats struct {
 	// valid only if LagMeasured is set, which it is not on a follower, or before a backlog on disk has been read.
 	LagMs       int64
 	LagMeasured bool
+	// OmittedLag is the sum of the lags in the Parts that Query.OmitGroupParts has left out.
+	OmittedLag uint64
 	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node
 	// began to lead.
 	HandoverTimeouts uint64

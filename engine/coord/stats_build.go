@@ -58,10 +58,21 @@ func (b *statsBuilder) build(q Query) *Stats {
 	}
 	for _, g := range b.candidateGroups(&q) {
 		if h := b.membership.groupsByID[g.ID]; h != nil && b.selectsGroup(g, &q) {
-			s.Groups = append(s.Groups, b.groupStats(g, h, &q))
+			s.Groups = append(s.Groups, q.trim(b.groupStats(g, h, &q)))
 		}
 	}
 	return s
+}
+
+// trim removes what q does not ask for.
+func (q *Query) trim(g GroupStats) GroupStats {
+	if q.OmitGroupParts {
+		for i := range g.Parts {
+			g.OmittedLag += g.Parts[i].Lag
+		}
+		g.Parts = nil
+	}
+	return g
 }
 
 // candidateTopics returns the topics that q may select. If q names a topic, it looks up just that one.
@@ -193,7 +204,7 @@ func (b *statsBuilder) addFollowerGroups(s *Stats, q *Query) {
 			}
 		}
 		if wanted {
-			s.Groups = append(s.Groups, gs)
+			s.Groups = append(s.Groups, q.trim(gs))
 		}
 	}
 }

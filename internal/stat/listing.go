@@ -47,5 +47,8 @@ func (g *Group) Summary() GroupSummary {
 	for _, p := range g.Partitions {
 		s.Lag += p.Lag
 	}
+	if g.Partitions == nil {
+		s.Lag = g.TotalLag
+	}
 	return s
 }

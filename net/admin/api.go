@@ -88,7 +88,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
 		Type: stat.TypeNative, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
-		LagMs: lagIfMeasured(g, g.LagMs),
+		LagMs: lagIfMeasured(g, g.LagMs), TotalLag: g.OmittedLag,
 	}
 	for i := range g.Parts {
 		v.TotalLag += g.Parts[i].Lag
@@ -157,25 +157,20 @@ func topicsOf(s *coord.Stats, name string, parts bool) []Topic {
 // groupsOf lists the groups called name that read topic; "" stands for any.
 func groupsOf(s *coord.Stats, topic, name string, detail bool) []Group {
 	list := []Group{}
-	for i := range s.Groups {
-		g := &s.Groups[i]
-		if (topic == "" || g.Topic == topic) && (name == "" || g.Name == name) {
-			list = append(list, groupOf(g, detail))
-		}
+	for _, g := range selectGroups(s, topic, name) {
+		list = append(list, groupOf(g, detail))
 	}
-	slices.SortStableFunc(list, func(a, b Group) int {
-		if c := strings.Compare(a.Group, b.Group); c != 0 {
-			return c
-		}
-		return strings.Compare(a.Topic, b.Topic)
-	})
 	return list
 }
 
-func reply(w http.ResponseWriter, status int, v any) {
+func beginJSON(w http.ResponseWriter, status int) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
+}
+
+func reply(w http.ResponseWriter, status int, v any) {
+	beginJSON(w, status)
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	_ = enc.Encode(v) // the only error is that the client has gone
@@ -191,36 +186,6 @@ func (s *Server) healthz(w http.ResponseWriter, _ *http.Request) {
 		Healthy bool   `json:"healthy"`
 		State   string `json:"state"`
 	}{ok, state})
-}
-
-func (s *Server) stats(w http.ResponseWriter, r *http.Request) {
-	topic, group := r.FormValue("topic"), r.FormValue("group")
-	if topic == "" && group == "" {
-		http.Error(w, "a filter is required: /stats?topic=NAME, /stats?group=NAME or both", http.StatusBadRequest)
-		return
-	}
-	unsettled := group != "" && r.FormValue("unsettled") == "listed"
-	snap, ok := s.view(w, r, coord.Query{Topics: topic != "", Groups: true, Unsettled: unsettled, Topic: topic, Group: group})
-	if !ok {
-		return
-	}
-	answer := struct {
-		Topics []Topic           `json:"topics"`
-		Groups []Group           `json:"groups"`
-		Kafka  []stat.KafkaGroup `json:"kafka_groups,omitempty"`
-	}{[]Topic{}, groupsOf(snap.Coord, topic, group, true), snap.Kafka}
-	stat.MarkShareGroups(answer.Groups, snap.Kafka)
-	if topic != "" {
-		answer.Topics = topicsOf(snap.Coord, topic, true)
-		if len(answer.Topics) == 0 {
-			noTopic(w)
-			return
-		}
-	} else if len(answer.Groups)+len(answer.Kafka) == 0 {
-		http.Error(w, "there is no group of this name that your grants cover; see /groups", http.StatusNotFound)
-		return
-	}
-	reply(w, http.StatusOK, answer)
 }
 
 func noTopic(w http.ResponseWriter) {
@@ -295,7 +260,7 @@ func (s *Server) topics(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) groups(w http.ResponseWriter, r *http.Request) {
 	topic := r.FormValue("topic")
-	snap, ok := s.view(w, r, coord.Query{Topics: topic != "", Groups: true, Topic: topic})
+	snap, ok := s.view(w, r, coord.Query{Topics: topic != "", Groups: true, OmitGroupParts: true, Topic: topic})
 	switch {
 	case !ok:
 	case topic != "" && len(topicsOf(snap.Coord, topic, false)) == 0:

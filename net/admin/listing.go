@@ -20,6 +20,7 @@ func listPage(
 	}
 	snap, err := Listing(ctx, src, coord.Query{
 		Topics: q.List == protocol.ListTopics, Groups: q.List == protocol.ListGroups, Topic: q.Topic, Group: q.Group,
+		OmitGroupParts: true,
 		Filter: &coord.Filter{Keep: func(topic, group string) bool {
 			return follows(topic, group) && visible(topic, group)
 		}},

@@ -148,7 +148,7 @@ func (s *Server) routeTable() map[string]http.Handler {
 	open("/{$}", s.index)
 	open("/healthz", s.healthz)
 	open("/readyz", s.readyz)
-	state("/stats", s.stats)
+	state("/stats", statsHandler{s.view, make(chan struct{}, maxLargeStats)}.ServeHTTP)
 	state("/broker", s.broker)
 	state("/leader", s.leader)
 	state("/nodes", s.nodes)

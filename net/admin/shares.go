@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -73,6 +75,8 @@ func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.D
 
 // Stats returns the function that answers STATS on the client port. A follower redirects to the leader.
 func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group string) bool) ([]byte, error) {
+	// A report of all groups can take more memory than they do, so only one is built at a time.
+	wideReport := semaphore.NewWeighted(1)
 	return func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error) {
 		base, err := src.Snapshot(ctx, coord.Query{})
 		switch {
@@ -86,10 +90,34 @@ func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group s
 		if q.List != 0 {
 			return listPage(ctx, src, q, visible)
 		}
+		if q.Group == "" {
+			if err := wideReport.Acquire(ctx, 1); err != nil {
+				return nil, err
+			}
+			defer wideReport.Release(1)
+		}
 		report, err := Report(ctx, src, base, q, visible)
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(report)
+		return encodeReport(report)
 	}
+}
+
+// minGroupPartitionBytes is the shortest JSON of a GroupPartition.
+const minGroupPartitionBytes = 110
+
+// encodeReport refuses a report that is certainly too long, before it takes the memory for it.
+func encodeReport(report *stat.Report) ([]byte, error) {
+	partitions := 0
+	for i := range report.Groups {
+		partitions += len(report.Groups[i].Partitions)
+	}
+	if partitions*minGroupPartitionBytes > protocol.MaxStatsLen {
+		return nil, &protocol.Error{
+			Code:    protocol.CodeInternal,
+			Message: fmt.Sprintf("the statistics exceed %d bytes: ask for one topic or group", protocol.MaxStatsLen),
+		}
+	}
+	return json.Marshal(report)
 }

@@ -12,6 +12,14 @@ import (
 // Groups describes the Kafka groups that match q.Topic and q.Group, sorted by name. e is this node's engine, whether or
 // not the node leads.
 func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
+	if q.Group == "" {
+		select {
+		case s.listingGroups <- struct{}{}:
+			defer func() { <-s.listingGroups }()
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 	list, err := s.groupCoordinator.Stats(ctx, e, q)
 	if err != nil {
 		return nil, err

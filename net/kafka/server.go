@@ -51,8 +51,10 @@ type Server struct {
 
 	electionGate electionGate
 
-	homeLink         *homelink.Link
-	timeLags         lag.Tracker
+	homeLink *homelink.Link
+	timeLags lag.Tracker
+	// listingGroups has a token while all groups are described, which takes about as much memory as their offsets.
+	listingGroups    chan struct{}
 	groupCoordinator *groups.Coordinator
 	shareCoordinator *share.Coordinator
 	memory           *memoryBudgets
@@ -88,6 +90,7 @@ func Listen(o Options) (*Server, error) {
 	if err := s.externalPort.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	s.listingGroups = make(chan struct{}, 1)
 	s.watches = newWatchTable(s.memory.budgets[forWaiting])
 	s.fetchSessions.memory.account = s.memory.budgets[forWaiting].Open(holderName("fetch sessions"))
 	s.handshakes = o.Handshakes.NewQueue()

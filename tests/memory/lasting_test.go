@@ -2,7 +2,11 @@ package memory
 
 import (
 	"fmt"
+	"io"
+	"slices"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
@@ -64,6 +68,15 @@ func manyGroups(c *container, p port, n int) {
 	check(c.t, err)
 	conn := c.connect(p, 1)[0]
 	createUntilRefused(c, n, func(name string) error { return conn.createGroup("wide", name) })
+
+	var operators errgroup.Group
+	for _, path := range slices.Repeat([]string{"/stats?topic=wide", "/groups", "/api/v1/groups"}, 3) {
+		operators.Go(func() error {
+			// A busy broker may give up on a snapshot.
+			return await.Poll(c.ctx, path, func() error { return c.Broker().Fetch(path, io.Discard) })
+		})
+	}
+	check(c.t, operators.Wait())
 }
 
 // manyTopics creates n wide topics, or as many as the broker admits.

@@ -62,7 +62,12 @@ func beginBacklogs(c *container, p port, topics []string, n int, headStart time.
 	for i := range groups {
 		groups[i] = c.createGroup(p.listener, topics[i%len(topics)], i)
 	}
-	for i, conn := range c.connect(p, n) {
+	var conns []rawConn
+	for i := range n {
+		if i == len(conns) { // they send no keepalives, so they must not wait long for their turn
+			conns = append(conns, c.connect(p, min(n-i, 100))...)
+		}
+		conn := conns[i]
 		begun := make(chan bool, 1)
 		c.members.Go(func() { begun <- c.record(conn.beginBacklog(topics[i%len(topics)], groups[i], 1)) })
 		select {

@@ -40,7 +40,8 @@ func (a *API) listGroups(ctx context.Context, in *sortedGroupsInput) (groupList,
 	if err := callerOf(ctx).CheckNames("HTTP list-groups", in.Topic, ""); err != nil {
 		return groupList{}, err
 	}
-	p, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging, order(in.Sort))
+	q := coord.Query{Groups: true, OmitGroupParts: true, Topic: in.Topic}
+	p, err := a.snapshotPage(ctx, q, in.Paging, order(in.Sort))
 	if err != nil {
 		return groupList{}, err
 	}

@@ -54,6 +54,7 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by orde
 	if err != nil {
 		return out, err
 	}
+	base.Kafka = nil // it can be large, and the second snapshot may have to wait
 	all = slices.DeleteFunc(all, func(e entry) bool { return base.Placement.Spans(e.topic) })
 	if q.Topics {
 		out.topics = whole.topics

@@ -17,10 +17,10 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 			Shares: []protocol.Share{{Group: "g1", Partitions: 1}, {Group: "g2", Partitions: 2}},
 		}},
 	}
-	r := groupWithOffsets{groupSummary{topics: []string{"t"}}, map[partition]committedOffset{}}
+	r := groupWithOffsets{groupSummary{topics: []string{"t"}}, nil}
 	source := topicSource{registry: new(coord.Registry)}
 	for i := range uint16(3) {
-		r.offsets[partition{index: i}] = committedOffset{nextOffset: 10}
+		r.offsets = append(r.offsets, offsetCopy{partition{index: i}, 10})
 	}
 	for _, c := range []struct {
 		known, outdated bool

@@ -3,7 +3,6 @@ package groups
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,7 +17,29 @@ import (
 // groupWithOffsets is a group and a copy of its offsets.
 type groupWithOffsets struct {
 	groupSummary
-	offsets map[partition]committedOffset
+	offsets []offsetCopy
+}
+
+// offsetCopy is much smaller than an entry of a map, which matters because all groups are copied at once.
+type offsetCopy struct {
+	partition  partition
+	nextOffset int64
+}
+
+func copyOffsets(offsets map[partition]committedOffset) []offsetCopy {
+	list := make([]offsetCopy, 0, len(offsets))
+	for p, o := range offsets {
+		list = append(list, offsetCopy{p, o.nextOffset})
+	}
+	return list
+}
+
+func (r *groupWithOffsets) offsetsByPartition() map[partition]int64 {
+	offsets := make(map[partition]int64, len(r.offsets))
+	for _, o := range r.offsets {
+		offsets[o.partition] = o.nextOffset
+	}
+	return offsets
 }
 
 // Stats describes the groups that match q.Topic and q.Group, sorted by name. e is this node's engine, whether or not
@@ -122,7 +143,7 @@ func collectGroupsWithOffsets(
 		s, live := all.summarize(name), all.classicGroups[name] != nil || all.consumerGroups[name] != nil
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumerMembers = all.consumerMembers(name)
-			reports = append(reports, groupWithOffsets{s, maps.Clone(o.offsetsOf(name))})
+			reports = append(reports, groupWithOffsets{s, copyOffsets(o.offsetsOf(name))})
 		}
 	}
 	return reports, nil
@@ -147,24 +168,25 @@ func (r *groupWithOffsets) stats(
 			ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
 	}
-	owners := r.partitionOwners(topics)
+	owners, offsets := r.partitionOwners(topics), r.offsetsByPartition()
 	r.addConsumerMembers(&g, owners, source)
 	for _, name := range r.topics {
 		t := topics[name]
 		if t == nil {
 			continue
 		}
-		out := stat.KafkaTopic{Topic: name, Partitions: []stat.KafkaPartition{}}
+		rows := make([]stat.KafkaPartition, 0, min(partitionCount(t), max(len(offsets), len(owners))/len(r.topics)))
+		out := stat.KafkaTopic{Topic: name, Partitions: rows}
 		for i := range partitionCount(t) {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
-			o, committed := r.offsets[p]
-			s := boundsOf(t, i, o.nextOffset, remote)
+			next, committed := offsets[p]
+			s := boundsOf(t, i, next, remote)
 			row := stat.KafkaPartition{
 				Partition: i, Committed: noOffset.nextOffset, End: s.end, Member: owners[p],
 				ReplicaGroup: s.replicaGroup,
 			}
-			if committed && o.nextOffset >= 0 {
-				row.Committed, row.Lag = o.nextOffset, uint64(max(s.end-max(o.nextOffset, s.first), 0))
+			if committed && next >= 0 {
+				row.Committed, row.Lag = next, uint64(max(s.end-max(next, s.first), 0))
 				out.Unreachable = s.appendIfStale(out.Unreachable)
 			}
 			if committed || row.Member != "" {
