@@ -40,7 +40,7 @@ func TestSizesAndNames_AppearOnATerminalAndInJSONButNotInPipes(t *testing.T) {
 			`CLIENT USER ADDR 41 1 2 3 billing\x1b@web ann h:1`, "41\t1\t2\t3\n", member},
 		{"groups describe k", `{"kafka_groups":[{"group":"k","members":[{"id":"m","client_id":"app","host":"h",` +
 			`"user":"ann"}],"topics":[{"topic":"a","partitions":[{"member":"m"}]}]}]}`,
-			"CLIENT USER a 0 0 0 0 m h app ann", "a\t0\t0\t0\t0\tm\th\n", `"client":"app","user":"ann"`},
+			"CLIENT USER a 0 0 0 0 - m h app ann", "a\t0\t0\t0\t0\tm\th\n", `"client":"app","user":"ann"`},
 	} {
 		node := adminServing(t, func(*http.Request) string { return c.response })
 		args := append(strings.Fields(c.command), "--admin", node)

@@ -72,6 +72,11 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 	// The broker may send what the window allows; all the rest comes while nothing can be committed.
 	first := receive(t, k)
 	leader := r.alone()
+	// Health follows the lease's clock, so it changes a moment earlier. A publish in between could commit later.
+	await.True(t, "the leader stops writing", func() bool {
+		log := r.Node(leader).Log()
+		return strings.LastIndex(log, "cluster.quorum_lost") > strings.LastIndex(log, "cluster.quorum_recovered")
+	})
 
 	conn := r.conn(leader)
 	for _, want := range []protocol.ErrorCode{protocol.CodeReadOnlyDegraded, protocol.CodeInSyncReplicasNotEnough} {
@@ -120,6 +125,7 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 		if strings.HasPrefix(string(m.Value), "resumed") {
 			resumed++
 		} else {
+			t.Logf("sequence %d came again: %.20q", m.Sequence, m.Value)
 			again++
 		}
 		if err := m.Ack(); err != nil {
