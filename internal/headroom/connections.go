@@ -31,7 +31,9 @@ func (c *Connections) Full() bool {
 	g := c.account.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c.account.fits(c.heapBytes + c.kernelBytes) {
+	// Idle connections make little garbage, and a restart ends them, so they may also use the space for garbage.
+	bytes := c.heapBytes + c.kernelBytes
+	if c.account.fits(bytes) || bytes <= g.measured.UnoccupiedBytes-max(g.grownBytes, 0)-g.reserveBytes {
 		return false
 	}
 	g.requestMeasurement() // memory that no account knows of may have been freed

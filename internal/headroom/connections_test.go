@@ -20,6 +20,10 @@ func TestConnections_KernelMemoryOutlastsAMeasurement(t *testing.T) {
 	expectAdmitted("after their heap was measured", 0)
 	c.Add(-2)
 	expectAdmitted("after two have closed", 2)
+	spacious := withFree(0)
+	spacious.UnoccupiedBytes = 37 * mib
+	g.Update(spacious)
+	expectAdmitted("while the space for garbage is unused", 3)
 	if g.OpenConnections(3*mib, mib).Full() {
 		t.Error("another listener cannot admit its first connection")
 	}

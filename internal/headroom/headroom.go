@@ -34,6 +34,8 @@ type Measurement struct {
 	FreeBytes int64
 	// UsedBytes is the live heap, without what is in transit.
 	UsedBytes int64
+	// UnoccupiedBytes is how much more may become resident. Unlike FreeBytes, it keeps nothing for future garbage.
+	UnoccupiedBytes int64
 }
 
 // Error is a refusal. It wraps protocol.CodeQuotaExceeded.

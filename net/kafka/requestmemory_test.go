@@ -85,7 +85,7 @@ func TestMemory_WithoutHeadroomOnlyNewStateIsRefused(t *testing.T) {
 		heartbeat:                            kerr.GroupMaxSizeReached,
 	}
 
-	gate.Update(headroom.Measurement{FreeBytes: -1 << 20})
+	gate.Update(headroom.Measurement{FreeBytes: -1 << 20, UnoccupiedBytes: 1 << 20}) // only connections fit
 	for req, want := range refusals {
 		c.expect(req, want)
 	}

@@ -30,10 +30,10 @@ func idleConnections(c *container, p port, n int) {
 
 // excessConnections shrinks the container, so that memory runs out before the file descriptors do.
 func excessConnections(c *container, p port, n int) {
-	c.changeLimit(c.group, 140*mib, 108*mib)
+	c.changeLimit(c.group, 116*mib, 84*mib)
 	idleConnections(c, p, n)
 	if c.served.Load() < 500 || !strings.Contains(c.Broker().Log(), "not enough memory for another connection") {
-		c.t.Error("want at least 500 connections, and then a refusal for lack of memory")
+		c.t.Fatal("want at least 500 connections, and then a refusal for lack of memory")
 	}
 	c.changeLimit(c.group, containerBytes, 480*mib)
 	await.Until(c.t, "a connection is admitted again", func() error {

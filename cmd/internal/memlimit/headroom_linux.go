@@ -75,7 +75,12 @@ func (m *HeadroomMeter) awaitCollection(ctx context.Context) {
 func (m *HeadroomMeter) measure() headroom.Measurement {
 	// What the budgets hold is in transit, and they shrink as the state grows.
 	state := max(LiveBytes()-m.governor.Pool.Used(), 0)
-	return m.governor.Plan().headroom(state, residentOffHeapBytes())
+	plan := m.governor.Plan()
+	measured := plan.headroom(state, residentOffHeapBytes())
+	if plan.host.Cgroup < plan.host.Installed {
+		measured.UnoccupiedBytes = plan.host.Cgroup/100*minUsablePercent - ResidentBytes()
+	}
+	return measured
 }
 
 // headroom returns what is left beside so much live state, and so much memory outside the heap.

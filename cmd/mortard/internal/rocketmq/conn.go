@@ -24,6 +24,8 @@ const (
 	maxUnauthenticated      = 512
 	maxUnauthenticatedBytes = streamWindow + 32<<10
 	acceptRetryPause        = 50 * time.Millisecond
+	// Fewer unauthenticated connections than this are ordinary clients that are logging in.
+	minEvictableForMemory = 16
 	// idleConnBytes estimates the heap and the stacks of an idle connection.
 	idleConnBytes = 40 << 10
 )
@@ -72,7 +74,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 		l.unauthenticated.Trim(maxUnauthenticated - 1)
-		if l.full() || l.connMemory.Full() {
+		if l.full() || (l.unauthenticated.Len() >= minEvictableForMemory && l.connMemory.Full()) {
 			l.unauthenticated.Evict()
 		}
 		if !l.admit() {
