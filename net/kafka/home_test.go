@@ -259,7 +259,12 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 		want := []stat.KafkaPartition{{Partition: 4, Committed: 1, End: 3, Lag: 2, ReplicaGroup: "g2"}}
 		await.Equal(t, "the group's position", fmt.Sprint(want), func() string {
 			groups := must(g.home.kafka.Groups(g.home.ctx(), g.home.engine, coord.Query{Group: "audit"}))
-			return fmt.Sprint(groups[0].Topics[0].Partitions)
+			got := groups[0].Topics[0].Partitions
+			if got[0].LagMs == nil {
+				return "no time lag"
+			}
+			got[0].LagMs = nil
+			return fmt.Sprint(got)
 		})
 		req := offsetRequest("orders", latestOffsetQuery)
 		req.Topics[0].Partitions[0].Partition = 4
