@@ -68,15 +68,26 @@ func manyGroups(c *container, p port, n int) {
 	check(c.t, err)
 	conn := c.connect(p, 1)[0]
 	createUntilRefused(c, n, func(name string) error { return conn.createGroup("wide", name) })
+	describeGroups(c)
+}
 
+// describeGroups has several operators ask at once, which a slow broker may refuse. One alone must be served.
+func describeGroups(c *container) {
+	paths := []string{"/stats?topic=wide", "/groups", "/api/v1/groups"}
 	var operators errgroup.Group
-	for _, path := range slices.Repeat([]string{"/stats?topic=wide", "/groups", "/api/v1/groups"}, 3) {
+	for _, path := range slices.Repeat(paths, 3) {
 		operators.Go(func() error {
-			// A busy broker may give up on a snapshot.
-			return await.Poll(c.ctx, path, func() error { return c.Broker().Fetch(path, io.Discard) })
+			err := c.Broker().Fetch(path, io.Discard)
+			if err != nil && strings.Contains(err.Error(), "broker state unavailable") {
+				return nil
+			}
+			return err
 		})
 	}
 	check(c.t, operators.Wait())
+	for _, path := range paths {
+		await.Until(c.t, path, func() error { return c.Broker().Fetch(path, io.Discard) })
+	}
 }
 
 // manyTopics creates n wide topics, or as many as the broker admits.
