@@ -157,6 +157,18 @@ func (l *Limiter) sweep(now time.Time) {
 	l.usedBytes.Store(total)
 	l.sweptSendLent.Store(l.sendLent.Load())
 	l.Refit()
+	if l.sendLent.Load() > l.allowances.Load().GatewaySend {
+		l.trimSendQueues(sockets)
+	}
 	l.contended.Store(len(paused) > 0 && l.host.Contended())
 	paused.reclaimMemory(l)
+}
+
+// trimSendQueues takes back unused memory when little is free, so that no client is disconnected for it.
+func (l *Limiter) trimSendQueues(sockets []*Socket) {
+	for _, s := range sockets {
+		s.control(s.send.trim)
+	}
+	l.sweptSendLent.Store(l.sendLent.Load())
+	l.Refit()
 }

@@ -82,6 +82,11 @@ func (f *fixture) producer() *conn {
 func (f *fixture) pausedConsumer() *conn {
 	_, server := f.connect()
 	go func() { _, _ = server.Write(payload) }()
+	f.awaitQueue(server)
+	return server
+}
+
+func (f *fixture) awaitQueue(server *conn) {
 	await.Until(f.t, "a queue", func() (err error) {
 		server.control(func(fd Descriptor) {
 			if n := fd.unsentBytes(); n < minUnsentBytes/2 {
@@ -90,7 +95,6 @@ func (f *fixture) pausedConsumer() *conn {
 		})
 		return err
 	})
-	return server
 }
 
 func (f *fixture) read(c net.Conn, n int) {
@@ -186,7 +190,7 @@ func TestLimiter_DisconnectsPausedConsumersOnlyForMemoryThatIsNeeded(t *testing.
 		pause      time.Duration
 		open       int
 	}{{64 * mib, false, time.Hour, 3}, {0, true, -time.Hour, 3}, {8 * mib, false, time.Second, 2}, {64 * mib, true, time.Hour, 1}} {
-		f.offered.Store(&Allowances{Send: 4 * mib, MaxSend: step.maxSend})
+		f.offered.Store(&Allowances{Send: 4 * mib, GatewaySend: 64 * mib, MaxSend: step.maxSend})
 		f.othersWait.Store(step.othersWait)
 		f.sweep(time.Now().Add(step.pause))
 		open := 0
@@ -201,6 +205,22 @@ func TestLimiter_DisconnectsPausedConsumersOnlyForMemoryThatIsNeeded(t *testing.
 			t.Errorf("%+v: %d are open", step, open)
 		}
 	}
+}
+
+func TestLimiter_TakesBackUnusedMemoryBeforeItDisconnects(t *testing.T) {
+	f := newFixture(t, 64*mib)
+	client, server := f.connect()
+	server.CountWrite(4 * mib)
+	server.control(func(fd Descriptor) { fd.setOption(syscall.SOL_SOCKET, syscall.SO_SNDBUF, mib/4) })
+	go func() { _, _ = server.Write(payload) }()
+	f.awaitQueue(server)
+
+	f.offered.Store(&Allowances{MaxSend: 2 * mib})
+	f.sweep(time.Now().Add(time.Second))
+	if lent := f.sendLent.Load(); lent > mib {
+		t.Errorf("the queue keeps %d bytes", lent)
+	}
+	f.read(client, len(payload))
 }
 
 func TestSocket_AResetReachesBothEnds(t *testing.T) {

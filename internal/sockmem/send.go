@@ -71,6 +71,18 @@ func (q *sendQueue) shrinkIfIdle(fd Descriptor, now time.Time) {
 	}
 }
 
+// trim gives up what the queue has borrowed and does not hold. That includes what a slow client has read since.
+func (q *sendQueue) trim(fd Descriptor) {
+	if q.limit == minUnsentBytes {
+		return
+	}
+	if held := max(fd.unsentBytes(), minUnsentBytes); held < q.limit {
+		q.setLimit(fd, held)
+		q.shortened = true
+		q.bytesUntilCheck.Store(minSendCheckBytes)
+	}
+}
+
 func (q *sendQueue) reset(fd Descriptor) {
 	q.setLimit(fd, minUnsentBytes)
 	q.bytesUntilCheck.Store(minSendCheckBytes)
