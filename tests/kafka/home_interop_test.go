@@ -425,12 +425,21 @@ func knows(c *kgo.Client, p place) bool {
 	return leader >= 0
 }
 
+// dialTLS completes the handshake. Left to the first write, it would wait forever for a frozen node, because franz-go
+// sets no read deadline there.
 func dialTLS(config *tls.Config) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialNode(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
-		return tls.Client(conn, config), nil
+		const dialTimeout = 10 * time.Second // franz-go's default
+		secure := tls.Client(conn, config)
+		_ = conn.SetDeadline(time.Now().Add(dialTimeout))
+		if err := secure.HandshakeContext(ctx); err != nil {
+			_ = conn.Close()
+			return nil, err
+		}
+		return secure, conn.SetDeadline(time.Time{})
 	}
 }
