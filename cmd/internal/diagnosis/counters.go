@@ -87,8 +87,8 @@ type interval struct {
 	topics       []TopicCounters
 
 	waits []Wait
-	// waitsAreComplete is set if the node has looked for every kind of wait.
-	waitsAreComplete bool
+	// reportsWaits is set unless the node runs 0.7.0. waitsAreComplete is set if it has looked for every kind of wait.
+	reportsWaits, waitsAreComplete bool
 }
 
 type followerInterval struct {

@@ -74,6 +74,7 @@ func (v *interval) addWaits(before, after *WaitCounters) {
 	if before == nil || after == nil {
 		return
 	}
+	v.reportsWaits = true
 	v.waitsAreComplete = !v.leads || after.Samples-before.Samples >= minSamples
 	v.addCountedWaits(before.Counts, after.Counts)
 	for i, delays := range after.EventLoops {
@@ -144,8 +145,12 @@ func (e *evidence) concludeWithoutCause() *finding {
 	switch {
 	case len(e.listWaits()) > 0:
 		f.summary += " Messages were held or refused, though: see the waits."
+	case len(e.nodes) < e.nodeCount:
+		f.summary += " Waits are not ruled out, because a node is missing."
+	case slices.ContainsFunc(e.nodes, func(v *interval) bool { return !v.reportsWaits }):
+		f.summary += " Waits are not ruled out, because a node runs 0.7.0."
 	case !e.waitsAreComplete():
-		f.summary += " Waits are not ruled out, because a node is missing, runs 0.7.0 or needs a longer measurement."
+		f.summary += " Waits are not ruled out, because too few samples were complete. Try a longer measurement."
 	case !idle:
 		f.summary += " If clients wait longer than these figures, the time is spent in them or in their network."
 	}

@@ -48,10 +48,10 @@ func TestDiagnose_BlamesClientsOnlyWithoutWaits(t *testing.T) {
 }
 
 func TestDiagnose_DoesNotRuleOutWaitsWithoutSamples(t *testing.T) {
-	for _, counters := range []*WaitCounters{nil, {}} {
+	for reason, counters := range map[string]*WaitCounters{"runs 0.7.0": nil, "too few samples": {}} {
 		c := healthyCluster(1)
 		c[0].Before.Waits, c[0].After.Waits = counters, counters
-		if r := Diagnose("", watched, DefaultTarget, c); r.WaitsComplete || !strings.Contains(r.Summary, "not ruled out") {
+		if r := Diagnose("", watched, DefaultTarget, c); r.WaitsComplete || !strings.Contains(r.Summary, reason) {
 			t.Errorf("got %+v", r)
 		}
 	}

@@ -111,12 +111,19 @@ func stableEndsOf(sample *waits.Sample) map[topicPartition]int64 {
 func kafkaWaitKind(g *stat.KafkaGroup, t *stat.KafkaTopic) waits.Kind {
 	isAssigned := slices.ContainsFunc(t.Partitions, func(p stat.KafkaPartition) bool { return p.Member != "" })
 	switch stall := g.StallIn(t); {
-	case stall != nil && stall.Reason == stat.StallRebalancing:
+	case stall != nil && stall.Reason == stat.StallRebalancing, isAssigned && isInEagerRebalance(g):
 		return waits.Rebalancing
 	case stall != nil, len(g.Members) > 0 && !isAssigned: // the latter has left this topic
 		return waits.NoMembers
 	}
 	return waits.Consumers
+}
+
+// isInEagerRebalance reports whether the members stop reading until all have rejoined. They are still listed as the
+// owners of their partitions then.
+func isInEagerRebalance(g *stat.KafkaGroup) bool {
+	return g.State == "rebalancing" && g.Kind() == stat.TypeClassic &&
+		slices.Contains([]string{"range", "roundrobin", "sticky"}, g.Protocol)
 }
 
 // advance returns the position after a reading at now. If a commit since lastReadAt has left old messages behind, it
