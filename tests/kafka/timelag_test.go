@@ -3,6 +3,7 @@ package kafka
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/mounts"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -94,4 +97,38 @@ func TestTimeLag_UsesTheBrokersClockAndSurvivesAFailoverAndARestart(t *testing.T
 			t.Errorf("/metrics lacks %s", line)
 		}
 	}
+}
+
+func TestTimeLag_CoversAddedPartitionsAFullDiskAndARestore(t *testing.T) {
+	t.Parallel()
+	disk, backup := t.TempDir(), t.TempDir()
+	mounts.Tmpfs(t, disk, 256)
+	f, ctx := site.Prepare(t, site.Options{Kafka: true}), site.Context(t)
+	f.Nodes[0].DataDir = filepath.Join(disk, "data")
+	f.Start().AwaitFeatures()
+	cli := func(args string) { runCLI(ctx, t, f.Broker(), strings.Fields(args)...) }
+	cli("topics create orders --partitions 1")
+	cli("groups create native --topic orders")
+	cli("topics update orders --partitions 2 --yes")
+	c, offsets := newClient(t, f.KafkaAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner())), kadm.Offsets{}
+	offsets.AddOffset("orders", 1, 0, -1)
+	check(t, kadm.NewClient(c).CommitAllOffsets(ctx, "kafka", offsets))
+	stored := period{from: time.Now()}
+	check(t, c.ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1}).FirstErr())
+	stored.to = time.Now()
+	time.Sleep(time.Second) // so that a lag of 0 is wrong
+	awaitTimeLag(t, f, stored)
+	cli("backup " + backup)
+
+	f.Stop(0)
+	mounts.Fill(t, disk, 8<<20)
+	f.Launch(0)
+	awaitTimeLag(t, f, stored)
+
+	f.Kill()
+	f.Nodes[0].DataDir = filepath.Join(t.TempDir(), "restored")
+	harness.Run(t, site.Program(t, "mortarmq"), "restore", backup, "--data-dir", f.Nodes[0].DataDir,
+		"--journal-file-bytes=4MiB")
+	f.Start()
+	awaitTimeLag(t, f, stored)
 }
