@@ -87,7 +87,26 @@ func (a nativeApp) publish(ctx context.Context, value []byte) error {
 	return err
 }
 
+// publishOnce sends a message with a new id.
+func (a nativeApp) publishOnce(ctx context.Context) error {
+	c, err := client.Dial(ctx, a.addr, client.WithToken(a.name), client.WithDialer(a.dial))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	record := client.Record{Properties: client.Properties{ID: rand.Text()}}
+	_, err = c.PublishOnce(ctx, a.name, record, client.OnceOptions{Window: time.Hour, FailFast: true})
+	return err
+}
+
 func (a nativeApp) consume(ctx context.Context, handle func()) error {
+	return a.handleEach(ctx, func() error {
+		handle()
+		return nil
+	})
+}
+
+func (a nativeApp) handleEach(ctx context.Context, handle func() error) error {
 	c, err := client.Dial(ctx, a.addr, client.WithToken(a.name), client.WithDialer(a.dial))
 	if err != nil {
 		return err
@@ -97,10 +116,7 @@ func (a nativeApp) consume(ctx context.Context, handle func()) error {
 	if err != nil {
 		return err
 	}
-	return k.Run(ctx, func(context.Context, *client.Message) error {
-		handle()
-		return nil
-	})
+	return k.Run(ctx, func(context.Context, *client.Message) error { return handle() })
 }
 
 // kafkaApp consumes in a share group if its name is "share", and otherwise in a classic group.
@@ -111,6 +127,7 @@ func (a kafkaApp) connect(options ...kgo.Opt) (*kgo.Client, error) {
 		kgo.SeedBrokers(a.addr), kgo.SASL(plain.Auth{User: a.name, Pass: a.name}.AsMechanism()),
 		kgo.DefaultProduceTopic(a.name), kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.ProducerBatchMaxBytes(4 << 20), kgo.FetchMaxWait(500 * time.Millisecond),
+		kgo.Balancers(kgo.RangeBalancer()), // Java's default
 	}, options...)...)
 }
 
@@ -186,6 +203,11 @@ func (a httpApp) post(ctx context.Context, path string, in, out any) error {
 
 func (a httpApp) publish(ctx context.Context, value []byte) error {
 	return a.post(ctx, "/messages", map[string]any{"messages": []any{map[string]any{"value": string(value)}}}, nil)
+}
+
+func (a httpApp) publishOnce(ctx context.Context) error {
+	message := map[string]any{"id": rand.Text(), "value": "job"}
+	return a.post(ctx, "/messages?dedup_ms=3600000", map[string]any{"messages": []any{message}}, nil)
 }
 
 func (a httpApp) consume(ctx context.Context, handle func()) error {

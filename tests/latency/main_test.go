@@ -5,6 +5,7 @@ package latency
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,6 +41,10 @@ type report struct {
 }
 
 type wait struct{ Kind, Topic, Group, User, Summary string }
+
+func (r report) hasWait(kind string) bool {
+	return slices.ContainsFunc(r.Waits, func(w wait) bool { return w.Kind == kind })
+}
 
 func runLatency(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()

@@ -20,12 +20,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The names of the applications.
 var (
-	producers = []string{"native", "websocket", "kafka", "http", "rocketmq"}
+	nonKafkaProducers = []string{"native", "websocket", "http", "rocketmq"}
+	producers         = append([]string{"kafka"}, nonKafkaProducers...)
 	// workers use work queues.
 	workers   = []string{"native", "websocket", "share", "http", "rocketmq"}
 	consumers = append([]string{"kafka"}, workers...)
@@ -47,14 +49,28 @@ func prepareListeners(t *testing.T, o site.Options, quotas map[string]any) *site
 	file := filepath.Join(t.TempDir(), "users.json")
 	harness.Check(t, os.WriteFile(file, text, 0o600))
 	o.Kafka, o.WebSocket, o.RocketMQ = true, true, true
+	o.Admin.Token = "root"
 	f := site.Prepare(t, o)
-	maps.Copy(f.Nodes[0].Config, site.Config{"auth_file": file, "auth_token_digests": digests("root")})
+	for _, n := range f.Site.AllNodes() {
+		maps.Copy(n.Config, site.Config{"auth_file": file, "auth_token_digests": digests("root")})
+	}
+	if o.Controller {
+		f.Site.Controller.Env = []string{"MORTAR_TOKEN=root"}
+	}
 	return f
 }
 
 func measureAs(t *testing.T, f *site.Fixture, user string, args ...string) report {
 	t.Helper()
 	return measure(t, append([]string{"--admin", f.AdminAddrs(), "--token", user, "--duration", "1s"}, args...)...)
+}
+
+func runAsRoot(t *testing.T, f *site.Fixture, args ...string) {
+	t.Helper()
+	args = append(args, "--server", f.Addrs(), "--token", "root", "--timeout", await.Limit.String())
+	if _, stderr, code := site.Run(t, "", site.Program(t, "mortarmq"), args...); code != 0 {
+		t.Fatalf("%v: exit code %d: %s", args, code, stderr)
+	}
 }
 
 // scenario is what one application does to a broker.
@@ -64,6 +80,8 @@ type scenario struct {
 	root       *client.Client
 	name, addr string
 	app        application
+	// disk is nil unless the broker's can be throttled.
+	disk *sickdisk.Throttled
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -73,13 +91,18 @@ type scenario struct {
 	handled atomic.Int64
 }
 
-// newScenario creates the application's topic.
+// newScenario creates the application's topic. With a controller it is a spread topic, which g1 defines.
 func newScenario(t *testing.T, f *site.Fixture, name, topicSettings string) *scenario {
 	s := &scenario{t: t, f: f, name: name, root: site.Dial(t, f.Addrs(), client.WithToken("root"))}
 	s.app, s.addr = newApplication(name, f.Nodes[0])
 	s.ctx, s.cancel = context.WithCancel(t.Context())
 	s.lastErr.Store(new(error))
 	t.Cleanup(s.stop)
+	if controller := f.Site.Controller; controller != nil {
+		_, err := controller.Run(s.ctx, "topics", "create", name, "--partitions", "2", "--groups", "g1,g0")
+		harness.Check(t, err)
+		return s
+	}
 	_, err := s.root.Declare(s.ctx, name, client.DeclareOptions{Partitions: 1, Settings: []byte(topicSettings)})
 	harness.Check(t, err)
 	return s
@@ -98,14 +121,6 @@ func (s *scenario) repeat(step func() error) {
 			_ = ctxtime.Sleep(s.ctx, 200*time.Millisecond)
 		}
 	})
-}
-
-func (s *scenario) run(args ...string) {
-	s.t.Helper()
-	args = append(args, "--server", s.f.Addrs(), "--token", "root", "--timeout", await.Limit.String())
-	if _, stderr, code := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...); code != 0 {
-		s.t.Fatalf("%v: exit code %d: %s", args, code, stderr)
-	}
 }
 
 // createGroup does nothing for a classic Kafka group, which its consumer creates.
@@ -157,9 +172,10 @@ func (s *scenario) openTransaction() {
 }
 
 // commitOnce returns a member of a Kafka group that has committed one message, and commits no more by itself.
-func (s *scenario) commitOnce(group string) *kgo.Client {
+func (s *scenario) commitOnce(group string, options ...kgo.Opt) *kgo.Client {
 	s.store(1, job)
-	c := s.kafkaAsRoot(kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.name), kgo.AutoCommitInterval(time.Hour))
+	options = append(options, kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.name), kgo.AutoCommitInterval(time.Hour))
+	c := s.kafkaAsRoot(options...)
 	harness.Check(s.t, c.CommitRecords(s.ctx, c.PollRecords(s.ctx, 1).Records()...))
 	return c
 }

@@ -1,25 +1,26 @@
 package latency
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/mounts"
+	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -28,45 +29,33 @@ const (
 	forever   = time.Hour
 )
 
-var job = client.Record{Key: []byte("key"), Value: []byte("job")}
+var (
+	job          = client.Record{Key: []byte("key"), Value: []byte("job")}
+	littleMemory = site.Options{Config: site.Config{"memory_limit_bytes": 200 << 20, "shards": 1}}
+	oneEventLoop = site.Options{Config: site.Config{"event_loops": 1, "shards": 1}}
+)
 
 // waitCase causes one kind of wait for each of some applications.
 type waitCase struct {
-	kind  string
-	apps  []string
-	cause func(*scenario)
+	kind string
+	// apps are those that can meet this wait.
+	apps []string
+	// These steps are optional, and run in this order. prepare and cause run for each application.
+	prepare, once, cause func(*scenario)
 	// anonymous is set if the wait names no group or user. The applications then take turns.
 	anonymous bool
-	// bulk is set if the case writes too much for CI.
-	bulk bool
+	// soak is set if the case is too expensive for CI.
+	soak bool
 
-	config        site.Config
+	options       site.Options
 	quotas        map[string]any
 	topicSettings string
 	fewFiles      bool
 	smallDisk     bool
-	// once runs when all topics exist.
-	once func(*scenario)
+	throttledDisk bool
+	optionalTLS   bool
 }
 
-// backlog returns a cause in which a group has count jobs, and a consumer that takes some time for each.
-func backlog(settings string, count int, each time.Duration) func(*scenario) {
-	return func(s *scenario) {
-		s.createGroup(settings)
-		s.store(count, job)
-		s.keepConsuming(each)
-	}
-}
-
-func publishSmall(s *scenario) { s.keepPublishing(2000) }
-
-func consumeLarge(s *scenario) {
-	s.createGroup(workQueue)
-	s.store(4, client.Record{Value: make([]byte, 100_000)})
-	s.keepConsuming(0)
-}
-
-// Package delivery tests the waits that need a damaged disk or a rare state of a group.
 var waitCases = []waitCase{
 	{kind: "consumers", apps: consumers, cause: backlog(workQueue, 1000, 300*time.Millisecond)},
 	{kind: "unacknowledged", apps: []string{"native", "websocket"}, cause: backlog("", 10, forever)},
@@ -98,84 +87,123 @@ var waitCases = []waitCase{
 		quotas: map[string]any{"consume_bytes_per_second": 1024}},
 	{kind: "connection", apps: []string{"native", "websocket"}, cause: consumeLarge,
 		quotas: map[string]any{"consume_bytes_per_second": 1024}},
+	{kind: "frozen", apps: workers, prepare: startOrderedJobs, once: fenceWrites},
+	{kind: "rebalancing", apps: []string{"native", "websocket", "kafka"}, cause: blockRebalance},
+	{kind: "dead_letters", apps: []string{"native", "websocket"}, smallDisk: true, once: fillDisk, cause: rejectAll,
+		prepare: func(s *scenario) {
+			s.createGroup(`{"ordered":true}`)
+			s.store(10, job)
+		}},
+	{kind: "unreadable", apps: workers, prepare: storeLarge, once: damageSegments, cause: consumeAtOnce},
+	{kind: "backlog", apps: workers, prepare: storeLarge, once: throttleReads, cause: consumeAtOnce,
+		soak: true, throttledDisk: true},
+	{kind: "open_limit", apps: workers, prepare: fillOpenMessages, cause: consumeAtOnce, soak: true},
+	{kind: "unconfirmed", apps: []string{"native"}, cause: reserveGroup, soak: true,
+		options: site.Options{Groups: 2, Controller: true}, once: func(s *scenario) { s.f.Site.Controller.Kill() }},
 
 	{kind: "disk_full", apps: producers, cause: publishSmall, anonymous: true, smallDisk: true, once: fillDisk},
-	{kind: "fenced", apps: producers, cause: publishSmall, anonymous: true,
-		once: func(s *scenario) { s.run("backup", s.t.TempDir(), "--final") }},
+	{kind: "fenced", apps: producers, cause: publishSmall, anonymous: true, once: fenceWrites},
 	{kind: "importing", apps: producers, cause: publishSmall, anonymous: true,
 		topicSettings: `{"import":{"state":"copying","cluster_id":"old","topic_id":"` + strings.Repeat("1", 32) + `"}}`},
 	{kind: "connection_limit", apps: []string{"native", "websocket", "kafka", "rocketmq"}, cause: fillPort,
-		anonymous: true, fewFiles: true},
+		anonymous: true, fewFiles: true, options: oneEventLoop},
 	{kind: "pending_transaction", apps: []string{"native"}, anonymous: true,
 		cause: func(s *scenario) { s.keepPreparing(1, 10) }},
-	{kind: "transaction_limit", apps: []string{"native"}, anonymous: true, bulk: true,
+	{kind: "transaction_limit", apps: []string{"native"}, anonymous: true, soak: true,
 		cause: func(s *scenario) { s.keepPreparing(100, 1_000_000) }},
-	{kind: "memory", apps: producers, anonymous: true, bulk: true, config: site.Config{"memory_limit_bytes": 200 << 20},
-		topicSettings: `{"retention_bytes":100000000}`,
-		cause: func(s *scenario) {
-			for range 24 {
-				s.keepPublishing(3_000_000)
-			}
-		}},
+	// A node without a quorum sends Kafka's producers elsewhere. With a full queue, they wait for "memory".
+	{kind: "read_only", apps: nonKafkaProducers, once: killFollowers, cause: publishSmall, anonymous: true, soak: true,
+		options: site.Options{Nodes: 3}},
+	{kind: "backpressure", apps: nonKafkaProducers, anonymous: true, soak: true,
+		options: littleMemory, throttledDisk: true, prepare: fillQueue, cause: publishInParallel(60_000)},
+	{kind: "dedup_limit", apps: []string{"native", "websocket", "http"}, anonymous: true, soak: true,
+		options: site.Options{Config: site.Config{"dedup_max_ids": minDedupIDs, "shards": 1}},
+		prepare: fillIDTable, cause: publishNewIDs},
+	{kind: "handshakes", apps: []string{"native", "websocket", "kafka", "rocketmq"}, cause: crowdHandshakes,
+		anonymous: true, soak: true, optionalTLS: true, options: site.Options{Env: []string{"GOMAXPROCS=2"}}},
+	{kind: "event_loop", apps: []string{"native", "websocket"}, cause: floodWithPings, anonymous: true, soak: true,
+		options: oneEventLoop},
+	{kind: "memory", apps: producers, anonymous: true, soak: true, options: littleMemory,
+		topicSettings: `{"retention_bytes":100000000}`, cause: publishInParallel(3_000_000)},
 }
 
-// fillDisk leaves 8 MiB free.
-func fillDisk(s *scenario) {
-	file, err := os.Create(filepath.Join(s.f.Broker().DataDir, "..", "filler"))
-	harness.Check(s.t, err)
-	defer file.Close()
-	var fs unix.Statfs_t
-	harness.Check(s.t, unix.Fstatfs(int(file.Fd()), &fs))
-	harness.Check(s.t, unix.Fallocate(int(file.Fd()), 0, 0, int64(fs.Bavail)*fs.Bsize-8<<20))
-}
-
-// fillPort opens connections until one is refused, and keeps trying.
-func fillPort(s *scenario) {
-	app := s.app.(interface{ stayConnected(context.Context) error })
-	s.repeat(func() (err error) {
-		for err == nil {
-			err = cmp.Or(app.stayConnected(s.ctx), s.ctx.Err())
-		}
-		return err
-	})
+func TestWaits_EveryKindHasACase(t *testing.T) {
+	source, err := os.ReadFile("../../internal/waits/waits.go")
+	harness.Check(t, err)
+	var kinds, caused []string
+	for _, match := range regexp.MustCompile(`Kind = "(\w+)"`).FindAllStringSubmatch(string(source), -1) {
+		kinds = append(kinds, match[1])
+	}
+	for _, c := range waitCases {
+		caused = append(caused, c.kind)
+	}
+	slices.Sort(kinds)
+	slices.Sort(caused)
+	if !slices.Equal(kinds, caused) {
+		t.Errorf("the kinds are %v, and the cases %v", kinds, caused)
+	}
 }
 
 func TestWaits_AreNamedOnEachListener(t *testing.T) { runWaitCases(t, false) }
 
-func TestSoakWaits_AreNamedUnderBulkLoad(t *testing.T) {
+func TestSoakWaits_AreNamedUnderLoadAndFaults(t *testing.T) {
 	testsize.Soak(t)
 	runWaitCases(t, true)
 }
 
-func runWaitCases(t *testing.T, bulk bool) {
+func runWaitCases(t *testing.T, soak bool) {
 	withFewFiles := filepath.Join(t.TempDir(), "mortard")
 	script := fmt.Appendf(nil, "#!/bin/sh\nulimit -n 400 && exec '%s' \"$@\"\n", site.Mortard())
 	harness.Check(t, os.WriteFile(withFewFiles, script, 0o700))
 	t.Parallel() // not before: a concurrent fork would keep the script open for writing
 	for _, c := range waitCases {
-		if c.bulk != bulk {
+		if c.soak != soak {
 			continue
 		}
 		t.Run(c.kind, func(t *testing.T) {
 			t.Parallel()
-			o, disk := site.Options{Config: c.config}, t.TempDir()
 			if c.fewFiles {
-				o.Mortard, o.Config = withFewFiles, site.Config{"event_loops": 1, "shards": 1}
+				c.options.Mortard = withFewFiles
 			}
-			if c.smallDisk {
-				mounts.Tmpfs(t, disk, 256)
-			}
-			f := prepareListeners(t, o, c.quotas)
-			f.Nodes[0].DataDir = filepath.Join(disk, "data")
-			c.run(t, f.Start())
+			c.run(t)
 		})
 	}
 }
 
-func (c *waitCase) run(t *testing.T, f *site.Fixture) {
+// startSite starts the brokers, of which node 0 leads. The disk is nil unless the case asks for it.
+func (c *waitCase) startSite(t *testing.T) (f *site.Fixture, disk *sickdisk.Throttled) {
+	dir := t.TempDir()
+	if c.smallDisk {
+		mounts.Tmpfs(t, dir, 256)
+	}
+	if c.throttledDisk {
+		disk = sickdisk.NewThrottled(t, "ext4")
+		dir = disk.Dir()
+	}
+	f = prepareListeners(t, c.options, c.quotas)
+	f.Nodes[0].DataDir = filepath.Join(dir, "data")
+	if c.optionalTLS {
+		cert, key := testca.New(t).Issue("broker", f.Site.Host)
+		maps.Copy(f.Nodes[0].Config, site.Config{"tls_cert_file": cert, "tls_key_file": key, "tls_optional": true})
+	}
+	f.Start().AwaitFeatures()
+	if len(f.Nodes) > 1 && f.Leader() != 0 {
+		runAsRoot(t, f, "leader", "transfer", "0", "--admin", f.AdminAddrs())
+	}
+	return f, disk
+}
+
+func (c *waitCase) run(t *testing.T) {
+	f, disk := c.startSite(t)
 	var scenarios []*scenario
 	for _, name := range c.apps {
 		scenarios = append(scenarios, newScenario(t, f, name, c.topicSettings))
+	}
+	for _, s := range scenarios {
+		s.disk = disk
+		if c.prepare != nil {
+			c.prepare(s)
+		}
 	}
 	if c.once != nil {
 		c.once(scenarios[0])
@@ -193,7 +221,9 @@ func (c *waitCase) run(t *testing.T, f *site.Fixture) {
 
 func (c *waitCase) causeAndAwait(t *testing.T, f *site.Fixture, scenarios ...*scenario) {
 	for _, s := range scenarios {
-		c.cause(s)
+		if c.cause != nil {
+			c.cause(s)
+		}
 	}
 	seconds := 0
 	await.Until(t, "the report names the wait", func() (missing error) {

@@ -99,27 +99,31 @@ func (d *Throttled) sync() {
 func (d *Throttled) Add(pid int) { d.cgroup.Add(pid) }
 
 // LimitBytes limits the bytes that the added processes write per second.
-func (d *Throttled) LimitBytes(perSecond int) { d.limit("bps", perSecond) }
+func (d *Throttled) LimitBytes(perSecond int) { d.limit("write", "bps", perSecond) }
 
 // LimitWrites limits their number of writes per second.
-func (d *Throttled) LimitWrites(perSecond int) { d.limit("iops", perSecond) }
+func (d *Throttled) LimitWrites(perSecond int) { d.limit("write", "iops", perSecond) }
 
-// limit sets the limit on writes in the unit "bps" or "iops". Zero removes it.
-func (d *Throttled) limit(unit string, perSecond int) {
+// LimitReadBytes limits the bytes that they read per second.
+func (d *Throttled) LimitReadBytes(perSecond int) { d.limit("read", "bps", perSecond) }
+
+// limit sets the limit for the direction "read" or "write", in the unit "bps" or "iops". Zero removes it.
+func (d *Throttled) limit(direction, unit string, perSecond int) {
 	switch {
 	case !d.cgroup.V2:
-		d.cgroup.Set("blkio.throttle.write_"+unit+"_device", fmt.Sprint(d.device, " ", perSecond))
+		d.cgroup.Set("blkio.throttle."+direction+"_"+unit+"_device", fmt.Sprint(d.device, " ", perSecond))
 	case perSecond == 0:
-		d.cgroup.Set("io.max", fmt.Sprintf("%s w%s=max", d.device, unit))
+		d.cgroup.Set("io.max", fmt.Sprintf("%s %c%s=max", d.device, direction[0], unit))
 	default:
-		d.cgroup.Set("io.max", fmt.Sprintf("%s w%s=%d", d.device, unit, perSecond))
+		d.cgroup.Set("io.max", fmt.Sprintf("%s %c%s=%d", d.device, direction[0], unit, perSecond))
 	}
 }
 
-// Lift removes the limits, also for the writes that are waiting.
+// Lift removes the limits, also for the requests that are waiting.
 func (d *Throttled) Lift() {
 	d.LimitBytes(0)
 	d.LimitWrites(0)
+	d.LimitReadBytes(0)
 }
 
 // ReadBytes returns how much the added processes have asked the device to read.
