@@ -21,6 +21,7 @@ const (
 	traceNote = "Slow: when the first and the last message were due that took 50 ms or more. " +
 		"At: since the turn began.\n" +
 		"Flush: the mean of the journal's flushes, and a bound that the longest exceeded.\n" +
+		"Broker: the same for the time from reading a publish request to its OK.\n" +
 		"Files: new journal files. Store: the MB of writeback and new files. GC: the broker's collections.\n" +
 		"Writer: the longest flush of another process, and the MB that the device moved during it."
 )
@@ -35,6 +36,8 @@ type Trace struct {
 	// The journal's longest flush took more than LongestFlushAboveSeconds.
 	MeanFlushSeconds, LongestFlushAboveSeconds float64
 	NewJournalFiles                            int
+	// These are the same for the time that publish requests spent in the broker.
+	MeanPublishSeconds, LongestPublishAboveSeconds float64
 	// Writer is the longest flush of the independent writer.
 	Writer WriterFlush
 }
@@ -68,7 +71,8 @@ func (t *Trace) record(ctx context.Context, h *host, fn func() error) error {
 		return err
 	}
 	after, err := readJournals(h)
-	t.MeanFlushSeconds, t.LongestFlushAboveSeconds = after.flushesSince(before)
+	t.MeanFlushSeconds, t.LongestFlushAboveSeconds = after.flushes.since(before.flushes)
+	t.MeanPublishSeconds, t.LongestPublishAboveSeconds = after.publishes.since(before.publishes)
 	t.NewJournalFiles = after.files - before.files
 	return err
 }
@@ -92,7 +96,7 @@ func (t *Trace) locateSlowMessages(res load.Result, rate float64) {
 
 func traceTable(list []*group) benchreport.Table {
 	table := benchreport.Table{Title: "Traced turns, in ms", Note: traceNote, Columns: []string{"System", "Turn",
-		"p99", "Max", "at", "Slow", "Flush", "over", "Files", "Store", "GC", "Writer", "at", "MB"}}
+		"p99", "Max", "at", "Slow", "Flush", "over", "Broker", "over", "Files", "Store", "GC", "Writer", "at", "MB"}}
 	eachResult(list, func(r *row, g *group) {
 		for _, s := range g.samples {
 			if s.Trace != nil {
@@ -115,6 +119,7 @@ func traceCells(r *row, s *Sample) []string {
 		r.titleOf(s.System), fmt.Sprint(s.Round),
 		number(s.Latency.P99 / 1e3), number(s.Latency.Max / 1e3), offset(t.SlowestAt), slow,
 		number(t.MeanFlushSeconds * 1e3), number(t.LongestFlushAboveSeconds * 1e3),
+		number(t.MeanPublishSeconds * 1e3), number(t.LongestPublishAboveSeconds * 1e3),
 		fmt.Sprint(t.NewJournalFiles), number(total(segmentBytesName) / 1e6), benchreport.Count(total(collectionsName)),
 		number(t.Writer.Took.Seconds() * 1e3), offset(t.Writer.Began.Sub(t.Began)),
 		number(float64(t.Writer.DeviceBytes) / 1e6),

@@ -12,15 +12,14 @@ import (
 	"strings"
 )
 
-const flushMetric = "mortarmq_journal_flush_seconds"
-
-var flushBucketLine = regexp.MustCompile(`(?m)^` + flushMetric + `_bucket\{.*\ble="([^"]+)".*\} (\S+)$`)
+const (
+	flushMetric   = "mortarmq_journal_flush_seconds"
+	publishMetric = "mortarmq_publish_latency_seconds"
+)
 
 // journalReading is the state of a host's journals at one time. That of the floor is empty.
 type journalReading struct {
-	// flushesWithin counts the flushes that took at most so many seconds.
-	flushesWithin         map[float64]float64
-	flushes, flushSeconds float64
+	flushes, publishes histogramReading
 	// files includes one that is being prepared.
 	files int
 }
@@ -32,7 +31,10 @@ func readJournals(h *host) (journalReading, error) {
 			return journalReading{}, err
 		}
 	}
-	r := parseFlushes(metrics.Bytes())
+	r := journalReading{
+		flushes:   parseHistogram(metrics.Bytes(), flushMetric),
+		publishes: parseHistogram(metrics.Bytes(), publishMetric),
+	}
 	err := filepath.WalkDir(h.dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && strings.HasPrefix(entry.Name(), "journal-") { // other files may vanish meanwhile
 			r.files++
@@ -42,28 +44,35 @@ func readJournals(h *host) (journalReading, error) {
 	return r, err
 }
 
-func parseFlushes(metrics []byte) journalReading {
+// histogramReading is a histogram of durations, summed over its labels.
+type histogramReading struct {
+	// countWithin counts the events that took at most so many seconds.
+	countWithin    map[float64]float64
+	count, seconds float64
+}
+
+func parseHistogram(metrics []byte, name string) histogramReading {
 	sums := sumMetrics(metrics)
-	r := journalReading{flushesWithin: map[float64]float64{}, flushes: sums[flushMetric+"_count"],
-		flushSeconds: sums[flushMetric+"_sum"]}
-	for _, match := range flushBucketLine.FindAllSubmatch(metrics, -1) {
+	r := histogramReading{countWithin: map[float64]float64{}, count: sums[name+"_count"], seconds: sums[name+"_sum"]}
+	bucketLine := regexp.MustCompile(`(?m)^` + name + `_bucket\{.*\ble="([^"]+)".*\} (\S+)$`)
+	for _, match := range bucketLine.FindAllSubmatch(metrics, -1) {
 		bound, boundErr := strconv.ParseFloat(string(match[1]), 64)
 		count, countErr := strconv.ParseFloat(string(match[2]), 64)
 		if boundErr == nil && countErr == nil && !math.IsInf(bound, 0) {
-			r.flushesWithin[bound] += count
+			r.countWithin[bound] += count
 		}
 	}
 	return r
 }
 
-// flushesSince returns the mean time of the flushes since an earlier reading, and the highest bound of a bucket that
-// the longest exceeded, in seconds.
-func (r journalReading) flushesSince(before journalReading) (mean, longestAbove float64) {
-	count := r.flushes - before.flushes
-	for _, bound := range slices.Sorted(maps.Keys(r.flushesWithin)) {
-		if r.flushesWithin[bound]-before.flushesWithin[bound] < count {
+// since returns the mean time of the events since an earlier reading, and the highest bound of a bucket that the
+// longest exceeded, in seconds.
+func (r histogramReading) since(before histogramReading) (mean, longestAbove float64) {
+	count := r.count - before.count
+	for _, bound := range slices.Sorted(maps.Keys(r.countWithin)) {
+		if r.countWithin[bound]-before.countWithin[bound] < count {
 			longestAbove = bound
 		}
 	}
-	return (r.flushSeconds - before.flushSeconds) / max(count, 1), longestAbove
+	return (r.seconds - before.seconds) / max(count, 1), longestAbove
 }

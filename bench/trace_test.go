@@ -19,16 +19,16 @@ func TestTrace_LocatesSlowMessages(t *testing.T) {
 }
 
 func TestTrace_CountsOnlyTheFlushesOfTheTurn(t *testing.T) {
-	reading := func(short, medium, all, seconds int) journalReading {
+	reading := func(short, medium, all, seconds int) histogramReading {
 		const text = `%[1]s_bucket{shard="0",le="0.1"} %[2]d
 %[1]s_bucket{shard="0",le="2"} %[3]d
 %[1]s_bucket{shard="0",le="+Inf"} %[4]d
 %[1]s_count{shard="0"} %[4]d
 %[1]s_sum{shard="0"} %[5]d
 `
-		return parseFlushes(fmt.Appendf(nil, text, flushMetric, short, medium, all, seconds))
+		return parseHistogram(fmt.Appendf(nil, text, flushMetric, short, medium, all, seconds), flushMetric)
 	}
-	if mean, above := reading(8, 9, 10, 6).flushesSince(reading(5, 5, 6, 5)); mean != 0.25 || above != 0.1 {
+	if mean, above := reading(8, 9, 10, 6).since(reading(5, 5, 6, 5)); mean != 0.25 || above != 0.1 {
 		t.Errorf("got a mean of %v s and the longest above %v s", mean, above)
 	}
 }
@@ -41,11 +41,12 @@ func TestTrace_ReadsARealBrokerAndWriter(t *testing.T) {
 	if len(a.samples) != 1 {
 		t.Fatal(a.errs)
 	}
-	if got := a.samples[0].Trace; got.MeanFlushSeconds <= 0 || got.Writer.Took <= 0 || got.Began.IsZero() {
+	if got := a.samples[0].Trace; min(got.MeanFlushSeconds, got.MeanPublishSeconds) <= 0 ||
+		got.Writer.Took <= 0 || got.Began.IsZero() {
 		t.Errorf("got %+v", got)
 	}
 	for _, h := range a.hosts {
-		if r, err := readJournals(h); err != nil || r.files < 2 || len(r.flushesWithin) == 0 {
+		if r, err := readJournals(h); err != nil || r.files < 2 || len(r.flushes.countWithin) == 0 {
 			t.Errorf("got %+v and %v", r, err)
 		}
 	}
