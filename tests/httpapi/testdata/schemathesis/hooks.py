@@ -20,6 +20,7 @@ MAX_PARTITIONS = 16
 # A longer query value could take the URL beyond the 64 KiB that the document allows.
 MAX_QUERY_BYTES = 18_000
 MAX_WAIT_MS = 30_000
+MAX_MEASUREMENT_MS = 300_000
 PATIENCE_S = 60
 
 MESSAGES = [
@@ -90,6 +91,13 @@ def operation_of(case: Case) -> str:
     return case.operation.definition.raw["operationId"]
 
 
+def shorten(query: dict[str, Any], name: str, short_ms: int, max_ms: int) -> None:
+    """Shortens a valid wait, which would only use up the test's time."""
+    wait = str(query.get(name))
+    if wait.isascii() and wait.isdigit() and short_ms < int(wait) <= max_ms:
+        query[name] = short_ms
+
+
 @schemathesis.hook
 def before_call(_context: HookContext, case: Case, _kwargs: dict[str, Any]) -> None:
     operation = operation_of(case)
@@ -104,10 +112,10 @@ def before_call(_context: HookContext, case: Case, _kwargs: dict[str, Any]) -> N
         broker.must("POST", "/topics/orders/messages?dedup_ms=60000", {"messages": [reminder]})
     if operation == "receive":
         broker.publish()
-        # A long wait would only use up the test's time.
-        wait = str(case.query.get("wait_ms", MAX_WAIT_MS))
-        if wait.isascii() and wait.isdigit() and 100 < int(wait) <= MAX_WAIT_MS:
-            case.query["wait_ms"] = 100
+        case.query.setdefault("wait_ms", MAX_WAIT_MS)
+        shorten(case.query, "wait_ms", 100, MAX_WAIT_MS)
+    if operation == "get-latency":
+        shorten(case.query or {}, "duration_ms", 1000, MAX_MEASUREMENT_MS)
     receipts = case.body.get("receipts") if isinstance(case.body, dict) else None
     # A list of one receipt gets a real one. Longer lists stay unknown to the broker.
     if operation in SETTLING and isinstance(receipts, list) and len(receipts) == 1:
