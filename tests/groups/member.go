@@ -41,6 +41,11 @@ const (
 	retryPause   = 50 * time.Millisecond
 )
 
+// exitUnconfirmedAcks is the exit code for errUnconfirmedAcks.
+const exitUnconfirmedAcks = 3
+
+var errUnconfirmedAcks = errors.New("left without the responses to some ACKs")
+
 // RunIfMember makes this process a member of a group, and never returns, if it was started to be one by a Scenario. Every
 // program that runs scenarios calls it first.
 func RunIfMember() {
@@ -50,6 +55,9 @@ func RunIfMember() {
 	}
 	if err := runMember(text); err != nil {
 		fmt.Fprintln(os.Stderr, "member:", err)
+		if errors.Is(err, errUnconfirmedAcks) {
+			os.Exit(exitUnconfirmedAcks)
+		}
 		os.Exit(1)
 	}
 	os.Exit(0)
@@ -78,7 +86,11 @@ func runMember(text string) error {
 	}
 	bounded, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	return k.Close(bounded)
+	err = k.Close(bounded)
+	if errors.Is(err, client.ErrConnectionLost) {
+		return errors.Join(errUnconfirmedAcks, err)
+	}
+	return err
 }
 
 // joinGroup joins as soon as there is a broker that lets it.

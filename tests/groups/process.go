@@ -22,6 +22,8 @@ type process struct {
 	err   error
 	// stopped says that it was sent SIGTERM, killed that it was sent SIGKILL: only the main goroutine looks.
 	stopped, killed bool
+	// lostBroker is set once its broker has been killed. It may then leave with ACKs that were never confirmed.
+	lostBroker bool
 	// frozenUntil is when it is to be woken; zero: it is awake.
 	frozenUntil time.Time
 }
@@ -97,6 +99,9 @@ func (p *process) failed() error {
 		return nil
 	}
 	if p.killed || (p.stopped && (p.err == nil || terminated(p.err))) {
+		return nil
+	}
+	if p.stopped && p.lostBroker && p.cmd.ProcessState.ExitCode() == exitUnconfirmedAcks {
 		return nil
 	}
 	if p.stopped {

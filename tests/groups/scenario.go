@@ -360,6 +360,9 @@ func (r *run) event(ctx context.Context, end time.Time) (what string, err error)
 		what = "member left"
 	case n < r.KillMember+r.Leave+r.KillBroker:
 		r.d.Kill()
+		for _, member := range r.members {
+			member.lostBroker = true
+		}
 		return "broker killed", r.startBroker(ctx)
 	case n < r.KillMember+r.Leave+r.KillBroker+r.StopBroker:
 		if err := r.d.Stop(harness.DefaultStopTimeout); err != nil {
