@@ -62,10 +62,20 @@ func (c nativeConn) fetchAll(topic uint16, partitions int) error {
 		fetch.Partition = uint16(i)
 		frames = fetch.AppendFrame(frames)
 	}
-	if err := c.Send(frames); err != nil {
-		return err
+	for { // the waits may end before the message is published
+		if err := c.Send(frames); err != nil {
+			return err
+		}
+		for range partitions {
+			frame, err := c.Next()
+			if err != nil || frame.Op == protocol.OpRecords {
+				return err
+			}
+			if err := frame.Err(); err != nil {
+				return nativeError(err)
+			}
+		}
 	}
-	return c.awaitFrame(protocol.OpRecords)
 }
 
 func (c nativeConn) awaitFrame(op protocol.Op) error {
