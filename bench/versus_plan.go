@@ -31,11 +31,11 @@ const (
 func overviewPlan(cpus int) plan {
 	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
 	p := plan{
-		largeRow:           {6, time.Second, stream},
+		largeRow:           {5, time.Second, stream},
 		smallRow:           {4, time.Second, stream},
 		keyedLargeRow:      {4, time.Second, stream},
-		clusterRow:         {4, time.Second, []string{batchSystem}},
-		smallClusterRow:    {4, time.Second, []string{batchSystem}},
+		clusterRow:         {3, time.Second, []string{batchSystem}},
+		smallClusterRow:    {3, time.Second, []string{batchSystem}},
 		singleRow:          {3, 3 * time.Second / 2, single},
 		deliveryRow(1000):  {3, pooledTurn, single},
 		tmpfsRow:           {3, variantTurn, []string{tmpfsSystem}},
@@ -43,7 +43,7 @@ func overviewPlan(cpus int) plan {
 		neighborsRow:       {3, neighborTurn, []string{mortardName}},
 		clusterDeliveryRow: {3, pooledTurn, []string{mortardName}},
 	}
-	for _, rate := range []int{10_000, 50_000, 100_000, 200_000} {
+	for _, rate := range []int{10_000, 100_000, 200_000} {
 		p[deliveryRow(rate)] = turns{3, 3 * time.Second / 2, single}
 	}
 	for _, rate := range []int{400_000, 800_000, 1_600_000} {
