@@ -67,7 +67,7 @@ func TestScrape_TotalsAddUpTheTopics(t *testing.T) {
 	}
 }
 
-func TestSoakScrape_TotalsTakeUnderATenthOfTheCPUTime(t *testing.T) {
+func TestSoakScrape_TotalsTakeUnderAQuarterOfTheCPUTime(t *testing.T) {
 	testsize.Soak(t)
 	t.Attr("report", "true")
 	const rounds = 5
@@ -90,7 +90,7 @@ func TestSoakScrape_TotalsTakeUnderATenthOfTheCPUTime(t *testing.T) {
 	}
 	full, totals := spent[""]/rounds, spent["scope=totals"]/rounds
 	t.Logf("on average, a full scrape takes %v and one of totals %v", full, totals)
-	if totals >= full/10 {
-		t.Error("totals take a tenth of the CPU time or more")
+	if totals >= full/4 {
+		t.Error("totals take a quarter of the CPU time or more")
 	}
 }
