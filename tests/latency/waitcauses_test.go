@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -51,7 +52,11 @@ func consumeLarge(s *scenario) {
 	s.keepConsuming(0)
 }
 
-func fillDisk(s *scenario) { mounts.Fill(s.t, filepath.Dir(s.f.Broker().DataDir), 8<<20) }
+func fillDisk(s *scenario) {
+	broker := s.f.Broker()
+	mounts.Fill(s.t, filepath.Dir(broker.DataDir), 8<<20)
+	await.True(s.t, "the broker notices", func() bool { return strings.Contains(broker.Log(), "event=space.node_full") })
+}
 
 // fillPort opens connections until one is refused, and keeps trying.
 func fillPort(s *scenario) {
