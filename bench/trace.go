@@ -36,7 +36,7 @@ type Trace struct {
 	// The journal's longest flush took more than LongestFlushAboveSeconds.
 	MeanFlushSeconds, LongestFlushAboveSeconds float64
 	NewJournalFiles                            int
-	// These are the same for the time that publish requests spent in the broker.
+	// The slowest publish request spent more than LongestPublishAboveSeconds in the broker.
 	MeanPublishSeconds, LongestPublishAboveSeconds float64
 	// Writer is the longest flush of the independent writer.
 	Writer WriterFlush

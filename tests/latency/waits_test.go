@@ -38,7 +38,7 @@ var (
 // waitCase causes one kind of wait for each of some applications.
 type waitCase struct {
 	kind string
-	// apps are those that can meet this wait.
+	// apps are the applications that the case runs.
 	apps []string
 	// These steps are optional, and run in this order. prepare and cause run for each application.
 	prepare, once, cause func(*scenario)
