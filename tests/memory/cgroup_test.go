@@ -53,13 +53,21 @@ func startInCgroups(t *testing.T, o site.Options, limit int64) *site.Fixture {
 	return startIn(t, o, cgroups...)
 }
 
+// measurableBroker returns the broker for a test that limits resident memory. It never has the race detector, whose
+// shadow memory is several times the heap.
+func measurableBroker(t *testing.T) string {
+	t.Helper()
+	return site.Program(t, "mortard")
+}
+
 // startIn starts a site with one node in each cgroup.
 func startIn(t *testing.T, o site.Options, cgroups ...cgroup) *site.Fixture {
 	t.Helper()
 	f := site.Prepare(t, o)
+	broker := measurableBroker(t)
 	for i, n := range f.Nodes {
 		quote := func(path string) string { return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'" }
-		script := fmt.Sprintf("#!/bin/sh\necho $$ >%s/cgroup.procs && exec %s \"$@\"\n", quote(cgroups[i].Dir), quote(n.Binary))
+		script := fmt.Sprintf("#!/bin/sh\necho $$ >%s/cgroup.procs && exec %s \"$@\"\n", quote(cgroups[i].Dir), quote(broker))
 		n.Binary = filepath.Join(t.TempDir(), "mortard")
 		check(t, os.WriteFile(n.Binary, []byte(script), 0o700))
 	}

@@ -109,6 +109,7 @@ func TestLimit_AKilledBrokerStartsAgainWithALowerOne(t *testing.T) {
 	check(t, p.Close(s.ctx))
 	s.Kill()
 	s.Nodes[0].Config["memory_limit_bytes"] = 200 * mib
+	s.Nodes[0].Binary = measurableBroker(t)
 	s.Start()
 	usage, err := s.Broker().Usage()
 	check(t, err)
