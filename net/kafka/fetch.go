@@ -22,9 +22,6 @@ const (
 	fetchPollInterval = 10 * time.Millisecond
 	// maxReadBytes bounds the size of one read from the engine. The read's first record may exceed it.
 	maxReadBytes = 1 << 20
-	// maxEmptyReads bounds the consecutive reads of one partition that return only aborted or compacted messages,
-	// within one request.
-	maxEmptyReads = 64
 	// minProbedPartitions is the number of unread partitions from which skipIdlePartitions is worth its round trip.
 	minProbedPartitions = 16
 	// readCommitted is the isolation level that hides open and aborted transactions.
@@ -48,6 +45,7 @@ type fetcher struct {
 	followerFetch    followerFetch
 	incrementalFetch incrementalFetch
 	plan             fetchPlan
+	skipTimer        skipTimer
 	// Both are in the budget for waiting. waitingMemory is for the current Fetch, once that has waited. notesMemory is
 	// for sentRanges, oversized and referrals.
 	waitingMemory, notesMemory reservation
@@ -68,7 +66,7 @@ type responseBuilder struct {
 	missingBytes     int
 	respondNow       bool
 	shareFetchBuffer *[]byte // the records of a ShareFetch, or nil
-	// limitReached is set once a batch has not fitted within maxBytes.
+	// limitReached is set once a batch has not fitted within maxBytes, or skipping gaps has taken too long.
 	limitReached bool
 }
 
@@ -273,6 +271,7 @@ func (f *fetcher) isFull() bool {
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
 	f.missingBytes = 0
+	f.skipTimer.reset()
 	for f.batchBytes < f.maxBytes && !f.limitReached {
 		parts, left := f.planReads()
 		if len(parts) == 0 {
@@ -372,25 +371,6 @@ func (c *conn) addReadResult(p *partitionFetch, encoder *record.Encoder) int16 {
 	}
 	p.atEnd = r.From > r.Result.Last
 	return 0
-}
-
-// skipGap moves p past a read that has found only aborted or compacted messages.
-//
-// Kafka Streams and Kafka Connect read until their position reaches the end offset. So if the gap reaches the end of
-// the partition, a control batch is added to move the consumer past it. The same is done if the gap is too long for one
-// request. Other gaps get no control batch, because kafka-go passes control batches to the application.
-func (c *conn) skipGap(p *partitionFetch) {
-	r := &p.read
-	r.From = r.Result.Next
-	p.emptyReadCount++
-	if r.From <= r.Result.Last && p.emptyReadCount < maxEmptyReads {
-		return
-	}
-	if p.batches == nil {
-		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
-	}
-	c.fetcher.batchBytes += p.batches.addAbortMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
-	p.bytesLeft = 0
 }
 
 // addBatches encodes as much of p's read as fits in the response.

@@ -100,6 +100,8 @@ type Options struct {
 
 	// transferCheckInterval lets tests make the checks of a transferWatch themselves.
 	transferCheckInterval time.Duration
+	// skipClock lets tests choose how long skipping a gap takes.
+	skipClock func() time.Time
 }
 
 // Limits, in bytes where they are sizes. docs/reference/limits.md lists them.
@@ -155,6 +157,9 @@ func (o *Options) validateAndParseNodes() ([]endpoint, error) {
 		return nil, errors.New("kafka: Broker and Access are required")
 	}
 	o.transferCheckInterval = cmp.Or(o.transferCheckInterval, transferCheckInterval)
+	if o.skipClock == nil {
+		o.skipClock = time.Now
+	}
 	o.Handshakes = cmp.Or(o.Handshakes, handshake.Shared)
 	o.DefaultPartitions, o.LoginTimeout = cmp.Or(o.DefaultPartitions, 4), cmp.Or(o.LoginTimeout, 5*time.Second)
 	o.Logger, o.DefaultLease = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.DefaultLease, 30*time.Second)

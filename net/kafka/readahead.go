@@ -59,7 +59,11 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	}
 	defer current.release()
 	written := make(chan error, 1)
-	go func() { written <- out.write() }()
+	go func() {
+		err := out.write()
+		c.transfer.end() // a slow read-ahead is not the client's stall
+		written <- err
+	}()
 	c.fetcher.responseBuilder = responseBuilder{
 		partitionFetches: next, minBytes: current.minBytes, maxBytes: current.maxBytes,
 		reservedMemory: reservation{account: c.accounts[forReadAhead]},
