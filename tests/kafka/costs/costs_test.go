@@ -22,8 +22,8 @@ import (
 
 const (
 	manualPath = "../../../docs/reference/kafka-differences.md"
-	// maxRuns is how often a row runs before an excess counts. Each broker keeps its lowest figures.
-	maxRuns = 3
+	// maxRuns is how often a row runs before an excess counts.
+	maxRuns = 7
 	// pause is the time between the messages of the slow workloads.
 	pause = 5 * time.Millisecond
 	// segmentOverhead is a segment's header and the unused part of its last block. Kafka reports only its batches.
@@ -115,10 +115,13 @@ func (c *comparison) compare(name string, perform client, r row) *result {
 	res := &result{row: r, name: name}
 	res.kafka, _ = c.run(c.kafka, perform, r, false)
 	res.ours, res.topic = c.run(c.ours, perform, r, false)
-	for runs := 1; runs < maxRuns && len(c.unexplained(res)) > 0; runs++ {
-		kafka, _ := c.run(c.kafka, perform, r, false)
-		ours, _ := c.run(c.ours, perform, r, false)
-		res.kafka, res.ours = res.kafka.least(kafka), res.ours.least(ours)
+	if len(c.unexplained(res)) > 0 {
+		kafka, ours := [maxRuns]cost{res.kafka}, [maxRuns]cost{res.ours}
+		for i := 1; i < maxRuns; i++ {
+			kafka[i], _ = c.run(c.kafka, perform, r, false)
+			ours[i], _ = c.run(c.ours, perform, r, false)
+		}
+		res.kafka, res.ours = typicalCost(kafka[:]), typicalCost(ours[:])
 	}
 	if r.workload != backlog && slices.Contains(c.unexplained(res), elapsed) {
 		c.run(c.kafka, perform, r, true) // a new topic's first flushes are slow

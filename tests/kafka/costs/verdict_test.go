@@ -25,12 +25,22 @@ func (m measure) String() string { return [measures]string{"time", "requests", "
 // cost is what one run took.
 type cost [measures]float64
 
-// least returns the lower figure of each measure.
-func (c cost) least(other cost) cost {
+// typicalCost returns the lowest time of the runs, and the median of each count. Noise only adds time, but it moves
+// counts both ways: a producer whose sending thread is delayed makes fewer, larger requests.
+func typicalCost(runs []cost) (typical cost) {
+	figures := make([]float64, len(runs))
 	for m := range measures {
-		c[m] = min(c[m], other[m])
+		for i, run := range runs {
+			figures[i] = run[m]
+		}
+		slices.Sort(figures)
+		if m == elapsed {
+			typical[m] = figures[0]
+		} else {
+			typical[m] = figures[len(figures)/2]
+		}
 	}
-	return c
+	return typical
 }
 
 // excesses returns the measures in which ours is over twice Kafka's, by a difference that is more than noise.
@@ -52,6 +62,13 @@ func listed(manual, row string, m measure) bool {
 		matched, err := path.Match(cells[1], row)
 		return err == nil && matched && slices.Contains(strings.Split(cells[2], ", "), m.String())
 	})
+}
+
+func TestTypicalCost_HasTheLowestTimeAndMedianCounts(t *testing.T) {
+	got := typicalCost([]cost{{90, 30, 2, 9}, {50, 1000, 1, 8}, {70, 400, 3, 7}})
+	if want := (cost{50, 400, 2, 8}); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }
 
 func TestExcesses_AreOverTwiceKafkasAndBeyondNoise(t *testing.T) {
