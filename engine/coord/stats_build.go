@@ -2,6 +2,7 @@ package coord
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -22,6 +23,8 @@ type statsBuilder struct {
 	retention         *retention
 	membership        *membership
 	definitionHandler *definitionHandler
+	// scratchParts is reused from group to group.
+	scratchParts []delivery.GroupPartitionStats
 }
 
 func (b *statsBuilder) build(q Query) *Stats {
@@ -44,24 +47,42 @@ func (b *statsBuilder) build(q Query) *Stats {
 	if reason := cmp.Or(b.nodeStatus.logFailure, b.metaLog.readOnlyReason); reason != "" {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
-	for _, t := range b.candidateTopics(&q) {
-		if !delivery.IsHiddenTopic(t.Name) && q.selects(t.Name, "") {
-			if len(s.Topics) == 0 {
-				b.loopPauser.ensurePaused().CountParcels(b.meta, b.nodeStatus.monotonicNow)
-			}
-			s.Topics = append(s.Topics, b.topicStats(t))
-		}
+	// The lists are large, so allocate each once, before the delivery loops are paused.
+	topics, groups := b.selectedTopics(&q), b.selectedGroups(&q)
+	s.Topics, s.Groups = slices.Grow(s.Topics, len(topics)), slices.Grow(s.Groups, len(groups))
+	if len(topics) > 0 {
+		b.loopPauser.ensurePaused().CountParcels(b.meta, b.nodeStatus.monotonicNow)
+	}
+	for _, t := range topics {
+		s.Topics = append(s.Topics, b.topicStats(t))
 	}
 	if b.nodeStatus.isFollower {
-		b.addFollowerGroups(s, &q)
+		b.addFollowerGroups(s, groups, &q)
 		return s
 	}
-	for _, g := range b.candidateGroups(&q) {
-		if h := b.membership.groupsByID[g.ID]; h != nil && b.selectsGroup(g, &q) {
-			s.Groups = append(s.Groups, q.trim(b.groupStats(g, h, &q)))
-		}
+	for _, g := range groups {
+		s.Groups = append(s.Groups, q.trim(b.groupStats(g, b.membership.groupsByID[g.ID], &q)))
 	}
 	return s
+}
+
+func (b *statsBuilder) selectedTopics(q *Query) (topics []*metadata.Topic) {
+	for _, t := range b.candidateTopics(q) {
+		if !delivery.IsHiddenTopic(t.Name) && q.selects(t.Name, "") {
+			topics = append(topics, t)
+		}
+	}
+	return topics
+}
+
+// selectedGroups returns the groups that q selects. A leader leaves out those that have no runner.
+func (b *statsBuilder) selectedGroups(q *Query) (groups []*metadata.Group) {
+	for _, g := range b.candidateGroups(q) {
+		if (b.nodeStatus.isFollower || b.membership.groupsByID[g.ID] != nil) && b.selectsGroup(g, q) {
+			groups = append(groups, g)
+		}
+	}
+	return groups
 }
 
 // trim removes what q does not ask for.
@@ -185,15 +206,19 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	return gs
 }
 
-// addFollowerGroups appends to s.Groups, on a follower, the groups that q selects. It also computes
+// addFollowerGroups appends to s.Groups, on a follower, the selected groups. It also computes
 // PartitionStats.Depth for the topics in s. That depends on all their groups, even those that q does not select.
-func (b *statsBuilder) addFollowerGroups(s *Stats, q *Query) {
+func (b *statsBuilder) addFollowerGroups(s *Stats, selected []*metadata.Group, q *Query) {
+	isSelected := make(map[*metadata.Group]bool, len(selected))
+	for _, g := range selected {
+		isSelected[g] = true
+	}
 	topics := make(map[uint16]*TopicStats, len(s.Topics))
 	for i := range s.Topics {
 		topics[s.Topics[i].ID] = &s.Topics[i]
 	}
 	for _, g := range b.meta.Groups() {
-		t, wanted := topics[g.Topic], b.selectsGroup(g, q)
+		t, wanted := topics[g.Topic], isSelected[g]
 		if t == nil && !wanted {
 			continue
 		}
@@ -243,10 +268,12 @@ func (b *statsBuilder) newGroupStats(g *metadata.Group) GroupStats {
 
 // addDeliveryStats fills in what the delivery loops know of a group.
 func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
+	b.scratchParts = slices.Grow(b.scratchParts[:0], len(g.Parts))[:len(g.Parts)]
+	clear(b.scratchParts)
 	n := delivery.GroupStats{
 		ID: g.ID, TopicID: g.TopicID, Broadcast: g.Settings.Broadcast,
 		Members: make([]delivery.MemberStats, len(g.Members)),
-		Parts:   make([]delivery.GroupPartitionStats, len(g.Parts)),
+		Parts:   b.scratchParts,
 	}
 	memberAt := make(map[uint64]int, len(g.Members))
 	for i, m := range g.Members {
