@@ -23,7 +23,8 @@ type metric struct {
 
 func newMetric(kind prometheus.ValueType, name, help string, labels []string) metric {
 	name = "mortarmq_" + name
-	m := metric{desc: prometheus.NewDesc(name, help, labels, nil), kind: kind, total: newTotalRule(name, help, labels)}
+	m := metric{desc: prometheus.NewDesc(name, help, labels, nil), kind: kind}
+	m.total = newTotalRule(kind, name, help, labels)
 	if m.total != nil {
 		m.column = newColumnSpec(kind, name, help, labels)
 	}
@@ -196,7 +197,7 @@ func (e *emitter) emit(m metric, value float64, labels ...string) {
 // omit stands for a series whose value is unknown. A total that would include it is left out too.
 func (e *emitter) omit(m metric, labels ...string) {
 	if e.sums != nil && e.sums.add(m, 0, labels) {
-		e.sums.unknown = append(e.sums.unknown, totalKey{m, labelAt(labels, m.total.kept)})
+		e.sums.gauges.series(m.total, labels).unknown = true
 	}
 }
 

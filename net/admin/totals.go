@@ -16,6 +16,7 @@ const maxTotals = 8
 // totalRule says how the series of a metric with a topic or group label become one series without those labels.
 type totalRule struct {
 	desc *prometheus.Desc
+	kind prometheus.ValueType
 	// topic, group and kept are positions among the metric's labels, or -1. The total has the label at kept.
 	topic, group, kept int
 	// combine adds a gauge's value to its total. It is nil if a total would mean nothing.
@@ -23,7 +24,7 @@ type totalRule struct {
 }
 
 // newTotalRule returns nil for a metric of the whole node.
-func newTotalRule(name, help string, labels []string) *totalRule {
+func newTotalRule(kind prometheus.ValueType, name, help string, labels []string) *totalRule {
 	r := &totalRule{topic: slices.Index(labels, "topic"), group: slices.Index(labels, "group"), kept: -1}
 	if r.topic < 0 && r.group < 0 {
 		return nil
@@ -37,7 +38,7 @@ func newTotalRule(name, help string, labels []string) *totalRule {
 	if len(kept) > 1 {
 		panic("the total of " + name + " would have more than one label")
 	}
-	r.desc = prometheus.NewDesc(name, help, kept, nil)
+	r.desc, r.kind = prometheus.NewDesc(name, help, kept, nil), kind
 	r.combine = func(total, value float64) float64 { return total + value }
 	return r
 }
@@ -61,17 +62,50 @@ func labelAt(labels []string, i int) string {
 	return labels[i]
 }
 
-// totalKey names a series of the totals, and partKey one of the series that it replaces.
-type (
-	totalKey struct {
-		metric metric
-		kept   string
+// totalSeries is a series of the totals.
+type totalSeries struct {
+	kept  string
+	value float64
+	// unknown is set for a gauge that lacks a part.
+	unknown bool
+}
+
+// totalTable holds the series of each metric. A kept label has few values, so a search is cheaper than hashing it.
+type totalTable map[*totalRule][]*totalSeries
+
+// series finds or adds a series.
+func (t totalTable) series(r *totalRule, labels []string) *totalSeries {
+	kept := labelAt(labels, r.kept)
+	for _, s := range t[r] {
+		if s.kept == kept {
+			return s
+		}
 	}
-	partKey struct {
-		totalKey
-		topic, group string
+	s := &totalSeries{kept: kept}
+	t[r] = append(t[r], s)
+	return s
+}
+
+func (t totalTable) send(ch chan<- prometheus.Metric) {
+	for r, list := range t {
+		for _, s := range list {
+			if s.unknown {
+				continue
+			}
+			var labels []string
+			if r.kept >= 0 {
+				labels = []string{s.kept}
+			}
+			ch <- prometheus.MustNewConstMetric(r.desc, r.kind, s.value, labels...)
+		}
 	}
-)
+}
+
+// partKey names one of the series that a total replaces.
+type partKey struct {
+	total        *totalSeries
+	topic, group string
+}
 
 // totals sums the series of all topics but some.
 //
@@ -82,7 +116,7 @@ type totals struct {
 
 	// mu is held from before a snapshot is taken until it is summed, because an older one would look like a reset.
 	mu       sync.Mutex
-	counters map[totalKey]float64
+	counters totalTable
 	parts    map[partKey]float64 // the last value of each counter, unless that was 0
 }
 
@@ -95,16 +129,14 @@ type summation struct {
 	lastTopic    string
 	lastExcepted bool
 
-	gauges    map[totalKey]float64
+	gauges    totalTable
 	nextParts map[partKey]float64
-	// unknown are the gauges that lack a part.
-	unknown []totalKey
 }
 
 // begin requires mu.
 func (t *totals) begin(kafka []stat.KafkaGroup) *summation {
 	s := &summation{
-		totals: t, ownGroups: map[string]bool{}, gauges: map[totalKey]float64{},
+		totals: t, ownGroups: map[string]bool{}, gauges: totalTable{},
 		nextParts: make(map[partKey]float64, len(t.parts)),
 	}
 	for _, g := range kafka {
@@ -125,11 +157,12 @@ func (s *summation) add(m metric, value float64, labels []string) bool {
 	if s.isExcepted(topic, group) {
 		return false
 	}
-	key := totalKey{m, labelAt(labels, r.kept)}
 	if m.kind == prometheus.CounterValue {
-		s.counters[key] += s.increase(partKey{key, topic, group}, value)
+		total := s.counters.series(r, labels)
+		total.value += s.increase(partKey{total, topic, group}, value)
 	} else if r.combine != nil {
-		s.gauges[key] = r.combine(s.gauges[key], value)
+		total := s.gauges.series(r, labels)
+		total.value = r.combine(total.value, value)
 	}
 	return true
 }
@@ -159,18 +192,8 @@ func (s *summation) increase(key partKey, value float64) float64 {
 // end sends the totals.
 func (s *summation) end(ch chan<- prometheus.Metric) {
 	s.parts = s.nextParts
-	for _, key := range s.unknown {
-		delete(s.gauges, key)
-	}
-	for _, values := range []map[totalKey]float64{s.counters, s.gauges} {
-		for key, value := range values {
-			var labels []string
-			if key.metric.total.kept >= 0 {
-				labels = []string{key.kept}
-			}
-			ch <- prometheus.MustNewConstMetric(key.metric.total.desc, key.metric.kind, value, labels...)
-		}
-	}
+	s.counters.send(ch)
+	s.gauges.send(ch)
 }
 
 // recentTotals keeps the totals of the selections that were scraped last.
@@ -183,7 +206,7 @@ type recentTotals struct {
 func (r *recentTotals) except(topics access.Patterns) *totals {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := &totals{except: topics, counters: map[totalKey]float64{}}
+	t := &totals{except: topics, counters: totalTable{}}
 	if i := slices.IndexFunc(r.list, func(t *totals) bool { return slices.Equal(t.except, topics) }); i >= 0 {
 		t = r.list[i]
 		r.list = slices.Delete(r.list, i, i+1)

@@ -70,7 +70,8 @@ func TestScrape_TotalsAddUpTheTopics(t *testing.T) {
 func TestSoakScrape_TotalsTakeUnderAQuarterOfTheCPUTime(t *testing.T) {
 	testsize.Soak(t)
 	t.Attr("report", "true")
-	const rounds = 5
+	// A garbage collection costs more than a scrape of totals, and counts toward whichever scrape it overlaps.
+	const rounds = 25
 	d := startWithTopics(t, 5000)
 	cpu := func() time.Duration {
 		usage, err := d.Usage()
