@@ -21,7 +21,7 @@ const (
 	minClientDivisor = 4
 	// Go's soft limit stays at least a third above the live heap, or the collector would never stop.
 	headroomDivisor = 3
-	// If that would get a container killed, a sixteenth has to do.
+	// If that would get a container killed or consumers disconnected, a sixteenth has to do.
 	minHeadroomDivisor = 16
 
 	// A collection occupies every CPU for tens of milliseconds, and with Go's default a small heap needs one every few
@@ -52,6 +52,8 @@ type Governor struct {
 	softLimit   int64
 	gcPercent   int
 	warned      bool
+	// consumersAtRisk is set while send queues hold memory that a larger heap would reclaim by disconnecting them.
+	consumersAtRisk bool
 }
 
 // Govern applies a plan until ctx ends. It does not override GOMEMLIMIT or GOGC.
@@ -107,7 +109,11 @@ func (g *Governor) adjust(live int64) {
 	g.stateBytes = state
 	g.Pool.Resize(max(min(p.ClientBytes, heap/100*maxLivePercent-state), p.ClientBytes/minClientDivisor))
 
-	wanted := max(heap, min(live+live/headroomDivisor, p.maxHeapBytes()-g.socketBytes), live+live/minHeadroomDivisor)
+	ceiling := p.maxHeapBytes() - g.socketBytes
+	if g.consumersAtRisk {
+		ceiling = heap
+	}
+	wanted := max(heap, min(live+live/headroomDivisor, ceiling), live+live/minHeadroomDivisor)
 	if g.setSoftLimit != nil && wanted != g.softLimit {
 		g.softLimit = wanted
 		g.setSoftLimit(wanted)

@@ -11,8 +11,9 @@ func (g *Governor) FitSockets(totalBytes, sendBytes int64) sockmem.Allowances {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	step := margin(g.plan.Limit) / socketStepDivisor
-	if rounded := totalBytes / step * step; rounded != g.socketBytes {
-		g.socketBytes = rounded
+	rounded, atRisk := totalBytes/step*step, sendBytes > g.plan.minSendAllowance()
+	if rounded != g.socketBytes || atRisk != g.consumersAtRisk {
+		g.socketBytes, g.consumersAtRisk = rounded, atRisk
 		g.adjust(LiveBytes())
 	}
 	return g.plan.socketAllowances(occupied, g.stateBytes)
@@ -21,11 +22,14 @@ func (g *Governor) FitSockets(totalBytes, sendBytes int64) sockmem.Allowances {
 // Contended implements sockmem.Host.
 func (g *Governor) Contended() bool { return g.Pool.Contended() }
 
+// minSendAllowance is what the send queues may borrow even if no memory is free.
+func (p Plan) minSendAllowance() int64 { return margin(p.Limit) / 2 }
+
 // socketAllowances lends the send queues what is free beside occupiedBytes. Except for gateways, they get only what the
 // heap can spare before the budgets shrink.
 func (p Plan) socketAllowances(occupiedBytes, stateBytes int64) sockmem.Allowances {
 	reserve := margin(p.Limit)
-	least := reserve / 2
+	least := p.minSendAllowance()
 	free := p.Limit - occupiedBytes
 	spareHeap := p.HeapBytes - (p.ClientBytes+stateBytes)/maxLivePercent*100
 	return sockmem.Allowances{

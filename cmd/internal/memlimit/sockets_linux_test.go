@@ -32,3 +32,18 @@ func TestGovernor_TakesSocketMemoryFromTheHeap(t *testing.T) {
 		}
 	}
 }
+
+func TestGovernor_KeepsGarbageOutOfMemoryThatSendQueuesHold(t *testing.T) {
+	g := &Governor{
+		Pool: budget.NewPool(0, nil), log: slog.New(slog.DiscardHandler), setSoftLimit: func(int64) int64 { return 0 },
+		plan: Plan{Limit: 512 * mib, HeapBytes: 360 * mib, ClientBytes: 140 * mib},
+	}
+	// The sockets leave the heap 264 MiB. Nobody is disconnected for the first 16 MiB of send queues.
+	for _, c := range []struct{ send, live, want int64 }{{16, 240, 320}, {64, 240, 264}, {64, 320, 340}, {0, 240, 320}} {
+		g.FitSockets(96*mib, c.send*mib)
+		g.adjust(c.live * mib)
+		if g.softLimit != c.want*mib {
+			t.Errorf("%+v MiB: the soft limit is %d MiB", c, g.softLimit/mib)
+		}
+	}
+}
