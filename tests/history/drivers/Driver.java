@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.RangeAssignor;
@@ -135,7 +136,8 @@ public final class Driver {
             say("ready");
             for (int next = 0; !stopped; ) {
                 int first = next;
-                for (ConsumerRecord<String, String> r : consumer.poll(Duration.ofMillis(200))) {
+                ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
+                for (ConsumerRecord<String, String> r : records) {
                     Header h = r.headers().lastHeader("h");
                     String header = h == null ? null : new String(h.value(), StandardCharsets.UTF_8);
                     say("job", next++, r.partition(), r.offset() + 1, 0,
@@ -143,7 +145,12 @@ public final class Driver {
                     commands.take();
                 }
                 try {
-                    consumer.commitSync(); // also without new records, in case the last commit failed
+                    if (records.isEmpty()) {
+                        consumer.commitSync(); // in case the last commit failed
+                    } else {
+                        // Without offsets, it would silently skip partitions whose leader has just changed.
+                        consumer.commitSync(records.nextOffsets());
+                    }
                     for (int token = first; token < next; token++) {
                         say("acked", token);
                     }
