@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"regexp"
 	"slices"
 	"sync"
@@ -320,13 +321,15 @@ func meet(t *testing.T, b *broker) *broker {
 		Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("first")}},
 	}
 	await.Until(t, b.addr+" has a leader and coordinators", func() error {
-		ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "first"}) // Kafka creates its offsets topic
+		// This makes Kafka create its offsets topic. A pair puts it on either broker, and the other refuses OffsetFetch.
+		coordinator := ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "first"}).(*kmsg.FindCoordinatorResponse)
+		elsewhere := b.isKafka && net.JoinHostPort(coordinator.Host, fmt.Sprint(coordinator.Port)) == b.follower
 		partitions := ask(create).(*kmsg.MetadataResponse).Topics[0].Partitions
 		offsets := ask(&kmsg.OffsetFetchRequest{Version: 2, Group: "first"}).(*kmsg.OffsetFetchResponse)
 		producer := ask(kmsg.NewPtrInitProducerIDRequest()).(*kmsg.InitProducerIDResponse)
 		find := &kmsg.FindCoordinatorRequest{Version: 1, CoordinatorType: transactionCoordinator, CoordinatorKey: "t"}
 		starting := ask(find).(*kmsg.FindCoordinatorResponse).ErrorCode == kerr.CoordinatorNotAvailable.Code
-		if len(partitions) > 0 && offsets.ErrorCode == 0 && producer.ErrorCode == 0 && !starting {
+		if len(partitions) > 0 && (offsets.ErrorCode == 0 || elsewhere) && producer.ErrorCode == 0 && !starting {
 			b.node, b.epoch = partitions[0].Leader, partitions[0].LeaderEpoch
 			return nil
 		}
