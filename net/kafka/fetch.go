@@ -142,7 +142,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		f.shrinkToAllowance(req.MaxBytes)
 	}
 	c.finishFileReads()
-	c.fillUnreadOffsets()
+	c.probePartitions(f.unreadPartitions())
 	f.followerFetch.finish(c)
 	if mayWait(req) {
 		f.watches.watchIdlePartitions(c, f.partitionFetches)
@@ -204,29 +204,31 @@ func (c *conn) skipIdlePartitions() (found bool) {
 	if len(unread) < minProbedPartitions {
 		return false
 	}
-	c.readLogOffsets(unread)
+	c.probePartitions(unread)
 	for _, p := range unread {
-		r := &p.read
-		r.From = p.firstSequence
-		if r.Code == 0 { // an ordinary read reports any error
-			p.setResultOffsets()
-			p.atEnd = r.From == r.Result.Last+1 && r.Result.Oldest <= r.From
-			found = found || p.atEnd
-		}
+		p.atEnd = p.bytesLeft > 0 && p.read.From == p.read.Result.Last+1
+		found = found || p.atEnd
 	}
 	return found
 }
 
-// fillUnreadOffsets fills in the high watermark and the other log offsets of the partitions that were not read, so that
-// the consumer can compute its lag.
-func (c *conn) fillUnreadOffsets() {
-	unread := c.fetcher.unreadPartitions()
+// probePartitions fills in the log offsets of some unread partitions, and checks the consumer's position in each. So
+// even a full response lets the consumer compute its lag, and reports an offset that is out of range.
+func (c *conn) probePartitions(unread []*partitionFetch) {
 	c.readLogOffsets(unread)
 	for _, p := range unread {
-		p.result.ErrorCode = readErrorCode(p.read.Code)
-		if p.result.ErrorCode == 0 {
-			p.setResultOffsets()
+		p.read.From = p.firstSequence
+		if code := c.checkPosition(p); code != 0 {
+			c.fetcher.failPartition(p, code)
 		}
+	}
+}
+
+// failPartition stops reading p. If p already has records, the error is left to the next request.
+func (g *responseBuilder) failPartition(p *partitionFetch, code int16) {
+	p.bytesLeft = 0
+	if !p.hasRecords() {
+		p.result.ErrorCode, g.respondNow = code, true
 	}
 }
 
@@ -329,10 +331,7 @@ func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 	for _, p := range parts {
 		from, allowed := p.read.From, p.read.AllowFile
 		if code := c.addReadResult(p, encoder); code != 0 {
-			p.bytesLeft = 0
-			if !p.hasRecords() { // otherwise the next request gets the error
-				p.result.ErrorCode, f.respondNow = code, true
-			}
+			f.failPartition(p, code)
 		}
 		p.read.Release()
 		progress = progress || p.bytesLeft == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
@@ -341,8 +340,9 @@ func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 	return progress
 }
 
-// addReadResult adds the result of p's read to the response, or returns an error code.
-func (c *conn) addReadResult(p *partitionFetch, encoder *record.Encoder) int16 {
+// checkPosition copies the log offsets from p's read to its result, and returns an error code if the read failed or its
+// position is outside the log. A consumer that sent its last epoch is told where to truncate instead.
+func (c *conn) checkPosition(p *partitionFetch) int16 {
 	f, r := &c.fetcher, &p.read
 	if r.Code != 0 {
 		return readErrorCode(r.Code)
@@ -362,6 +362,15 @@ func (c *conn) addReadResult(p *partitionFetch, encoder *record.Encoder) int16 {
 		p.result.DivergingEpoch.Epoch, p.result.DivergingEpoch.EndOffset = p.lastFetchedEpoch, int64(r.Extent.End)
 		p.bytesLeft, f.respondNow = 0, true
 	}
+	return 0
+}
+
+// addReadResult adds the result of p's read to the response, or returns an error code.
+func (c *conn) addReadResult(p *partitionFetch, encoder *record.Encoder) int16 {
+	if code := c.checkPosition(p); code != 0 {
+		return code
+	}
+	r := &p.read
 	if len(r.Records) > 0 || r.File != nil {
 		if err := c.addBatches(p, encoder); err != nil {
 			return api.ErrKafkaStorageError

@@ -67,6 +67,40 @@ func TestFetch_LastFetchedEpochTellsWhereTheClientDiverges(t *testing.T) {
 	}
 }
 
+func TestFetch_FullResponseReportsPositionsOutsideTheLog(t *testing.T) {
+	const partitions = 2 * minProbedPartitions
+	b := startBroker(t, Options{})
+	c := b.dial()
+	c.create("t", partitions)
+	const purged, pastEnd, diverged, atEnd = partitions - 4, partitions - 3, partitions - 2, partitions - 1
+	ask[*kmsg.ProduceResponse](c, produceRequest("t", purged, encode("none", values("a", "b"))))
+	must(b.client().PurgeTopic(b.ctx(), "t", client.PurgeOptions{}))
+	c.store("t", encode("none", values("a", "b")))
+	ask[*kmsg.ProduceResponse](c, produceRequest("t", 1, encode("none", values("a", "b"))))
+
+	// If the first partition is idle, the others are probed before the second one fills the response.
+	for name, firstOffset := range map[string]int64{"filled by the first read": 0, "filled after a probe": 2} {
+		offsets := make([]int64, partitions)
+		offsets[0], offsets[pastEnd], offsets[diverged] = firstOffset, 1000, 1000
+		req := fetchRequest("t", offsets...)
+		req.MaxBytes = 1
+		req.Topics[0].Partitions[diverged].LastFetchedEpoch = int32(b.View().Epoch)
+		got := c.fetch(req)
+		for partition, want := range map[int]struct {
+			code      int16
+			divergeAt int64
+		}{
+			purged: {api.ErrOffsetOutOfRange, -1}, pastEnd: {api.ErrOffsetOutOfRange, -1},
+			diverged: {0, 0}, atEnd: {0, -1},
+		} {
+			if p := got[partition]; p.ErrorCode != want.code || p.DivergingEpoch.EndOffset != want.divergeAt {
+				t.Errorf("%s: partition %d has error %d and diverges at %d, want %+v",
+					name, partition, p.ErrorCode, p.DivergingEpoch.EndOffset, want)
+			}
+		}
+	}
+}
+
 func TestProduce_ReportsTheLogStartOffset(t *testing.T) {
 	b := startBroker(t, Options{})
 	c := b.dial()

@@ -73,8 +73,8 @@ func fetch(r *run) {
 	}
 }
 
-// fetchAtLimits asks for exactly two batches, and for less than a partition has while another waits for its turn. Random
-// limits seldom do either.
+// fetchAtLimits asks for exactly two batches, for less than a partition has while another waits for its turn, and for an
+// offset past the end once the response is full. Random limits seldom do any of these.
 func (r *run) fetchAtLimits() {
 	first, second := partition{r.scratchTopic(nil), 0}, partition{r.scratchTopic(nil), 0}
 	store := func(to partition, valueBytes int) int32 {
@@ -104,6 +104,13 @@ func (r *run) fetchAtLimits() {
 	addFetch(req, first, 0)
 	addFetch(req, second, 0)
 	r.askIn(sharedFetchLimit, req)
+	for _, lastFetchedEpoch := range []int32{-1, 0} {
+		req := since(r, zstdFetch, r.fetchRequest())
+		req.MaxBytes = 1
+		addFetch(req, first, 0)
+		addFetch(req, second, 1000).LastFetchedEpoch = lastFetchedEpoch
+		r.askIn(sharedFetchLimit, req)
+	}
 }
 
 // fetchByStaleIDs reads a topic that was deleted and created again, in each version that has topic ids. It uses the

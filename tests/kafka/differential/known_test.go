@@ -173,8 +173,8 @@ var known = []knownDifference{
 	{
 		what:  "A fetch that reaches its size limit",
 		kafka: "fills it in the order of the partitions",
-		ours:  "may end earlier or read other partitions; OFFSET_OUT_OF_RANGE comes when a partition is read",
-		reason: "A position moves only past returned batches, so the rest, or the error, comes with a later fetch. " +
+		ours:  "may end earlier or read other partitions",
+		reason: "A position moves only past returned batches, so the rest comes with a later fetch. " +
 			"A fetch session or the client varies the order of partitions, so each gets its turn.",
 		patterns: []pattern{
 			{
@@ -185,7 +185,6 @@ var known = []knownDifference{
 				api: "Fetch", situation: sharedFetchLimit, field: batchesField,
 				kafka: element + "|" + absent, ours: element + "|" + absent,
 			},
-			{api: "Fetch", situation: sharedFetchLimit, field: partitionCode, kafka: "1", ours: "0"},
 		},
 	},
 	{
