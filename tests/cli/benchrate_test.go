@@ -27,6 +27,8 @@ func TestCLI_BenchAtAFixedRate(t *testing.T) {
 		"bench --rate 5 --consume --size 7": "at least 8",
 		"bench --rate 5 --report x":         "cannot be combined",
 		"bench --kafka-config a=b":          "needs --kafka",
+		"bench --kafka 127.0.0.1:x":         "host:port",
+		"bench --kafka 127.0.0.1:65536":     "host:port",
 		"doctor --duration 2h":              "at most 1h",
 	} {
 		wantError(t, d, 2, about, strings.Fields(args)...)

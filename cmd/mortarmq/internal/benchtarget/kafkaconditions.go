@@ -22,8 +22,12 @@ func kafkaConditions(addrs string, requested Topic, created *kmsg.CreateTopicsRe
 		}
 	}
 	settings := []string{cli.Count(requested.Partitions, "partition")}
-	if created.ReplicationFactor > 0 {
-		settings = append(settings, cli.Count(int(created.ReplicationFactor), "replica"))
+	if replicas := int(created.ReplicationFactor); replicas > 0 {
+		text := cli.Count(replicas, "replica")
+		if requested.Replicas > 0 && requested.Replicas != replicas {
+			text += fmt.Sprintf(" instead of the requested %d", requested.Replicas)
+		}
+		settings = append(settings, text)
 	}
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
 		_, given := requested.Configs[name]

@@ -3,7 +3,9 @@ package messages
 import (
 	"context"
 	"math"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -37,10 +39,9 @@ func (f *benchTargetFlags) add(c *cobra.Command) {
 
 func (f *benchTargetFlags) check(flags *pflag.FlagSet) (err error) {
 	viaKafka := flags.Changed("kafka")
-	isBlank := func(addr string) bool { return strings.TrimSpace(addr) == "" }
 	switch {
-	case viaKafka && slices.ContainsFunc(strings.Split(f.kafka.Addrs(), ","), isBlank):
-		return exit.Usagef("--kafka needs addresses as host:port, comma-separated")
+	case viaKafka && slices.ContainsFunc(strings.Split(f.kafka.Addrs(), ","), isMalformedAddr):
+		return exit.Usagef("--kafka needs addresses as host:port, comma-separated, not %q", f.kafka.Addrs())
 	case flags.Changed("partitions") && (f.partitions < 1 || f.partitions > maxBenchPartitions):
 		return exit.Usagef("--partitions must be between 1 and %d", maxBenchPartitions)
 	case flags.Changed("replication-factor") && (f.replicas < 1 || f.replicas > math.MaxInt16):
@@ -55,6 +56,17 @@ func (f *benchTargetFlags) check(flags *pflag.FlagSet) (err error) {
 		}
 	})
 	return err
+}
+
+// isMalformedAddr reports whether an address is blank or has an invalid port. A missing port means Kafka's default.
+func isMalformedAddr(addr string) bool {
+	addr = strings.TrimSpace(addr)
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr == ""
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	return err != nil || number == 0
 }
 
 func (f *benchTargetFlags) dial(ctx context.Context, inv *invocation.Invocation, o *benchOptions,
