@@ -332,7 +332,7 @@ crash: build ## run the crash and history tests against the normal broker
 bulk: build ## run the tests of tests/bulk.txt, one at a time
 	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
 
-compat compat-api soak-compat: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+compat compat-api soak-compat soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
 	$(GOTEST) -count=1 $(call skip) ./tests/compat $(ARGS) | $(RECORD)
@@ -437,7 +437,7 @@ SOAK_TESTS = $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '$(or $(value RUN),^Tes
 soak-compat: build console-deps $(APIDIFF) ## run the release guard with every release
 	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
 
-soak-long: build console-deps ## run the TestSoak tests outside tests/kafka: make soak-long [PKG=./tests/memory] [RUN=TestSoakName]
+soak-long: build console-deps $(APIDIFF) ## run the TestSoak tests outside tests/kafka: make soak-long [PKG=./tests/memory] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
 
 soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel in QEMU: make soak-vm [CROWDS=paused/kafka,groups]
