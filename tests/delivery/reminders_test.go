@@ -4,9 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
@@ -50,15 +53,29 @@ func startReminders(t *testing.T, count int, config site.Config) *site.Fixture {
 	return f
 }
 
+// startCost is what a broker has used when it becomes ready.
+type startCost struct {
+	cpu     time.Duration
+	peakRSS int64
+}
+
+// measureStart reads the process's CPU clock, because harness.Usage rounds a short start down by up to a tenth.
+func measureStart(t *testing.T, broker *harness.Daemon) startCost {
+	var cpu unix.Timespec
+	harness.Check(t, unix.ClockGettime(int32(^broker.PID()<<3|2), &cpu)) // the clock of clock_getcpuclockid(3)
+	usage, err := broker.Usage()
+	harness.Check(t, err)
+	return startCost{time.Duration(cpu.Nano()), usage.PeakRSS}
+}
+
 // recoverReminders kills a broker that has count reminders. It checks that they still work, and returns what the next
 // start has used.
-func recoverReminders(t *testing.T, count int) harness.Usage {
+func recoverReminders(t *testing.T, count int) startCost {
 	f := startReminders(t, count, site.Config{"shards": 1, "dedup_max_ids": 1 << 21})
 	f.Kill()
 	f.Start()
-	usage, err := f.Broker().Usage()
-	harness.Check(t, err)
-	t.Logf("with %d ids, a start takes %v of CPU time and at most %d MiB", count, usage.CPU(), usage.PeakRSS>>20)
+	cost := measureStart(t, f.Broker())
+	t.Logf("with %d ids, a start takes %v of CPU time and at most %d MiB", count, cost.cpu, cost.peakRSS>>20)
 
 	c := site.Dial(t, f.Addrs())
 	for _, i := range []int{0, count / 2, count - 1} {
@@ -82,7 +99,7 @@ func recoverReminders(t *testing.T, count int) harness.Usage {
 	if len(page.Delayed) > 0 || (count > 1_000_000 && page.Next == nil) {
 		t.Errorf("a search that matches nothing returns %+v", page)
 	}
-	return usage
+	return cost
 }
 
 func listReminders(t *testing.T, c *client.Client, opts admin.DelayedOptions) admin.DelayedPage {
@@ -99,9 +116,26 @@ func TestReminders_MoreThanTheDefaultLimitSurviveAKill(t *testing.T) {
 
 func TestSoakReminders_TwoMillionCostAtMostTenTimesATenth(t *testing.T) {
 	testsize.Soak(t)
-	tenth, all := recoverReminders(t, 200_000), recoverReminders(t, 2_000_000)
-	if all.PeakRSS > 10*tenth.PeakRSS || all.CPU() > 10*tenth.CPU() {
-		t.Errorf("a start with 2 million ids has used %+v, and one with 200,000 %+v", all, tenth)
+	// The cost is nearly linear, so the noise of a single start can exceed the margin.
+	const rounds = 5
+	var cpuRatios []float64
+	for round := range rounds {
+		var tenth, all startCost
+		measured := t.Run(fmt.Sprint("round ", round), func(t *testing.T) {
+			tenth, all = recoverReminders(t, 200_000), recoverReminders(t, 2_000_000)
+		})
+		if !measured {
+			return
+		}
+		if all.peakRSS > 10*tenth.peakRSS {
+			t.Errorf("a start with 2 million ids took %d MiB, and one with 200,000 took %d MiB", all.peakRSS>>20, tenth.peakRSS>>20)
+		}
+		cpuRatios = append(cpuRatios, all.cpu.Seconds()/tenth.cpu.Seconds())
+	}
+	slices.Sort(cpuRatios)
+	t.Logf("CPU time with 2 million ids, relative to 200,000: %.2f", cpuRatios)
+	if median := cpuRatios[rounds/2]; median > 10 {
+		t.Errorf("the median ratio of CPU time is %.2f, want at most 10", median)
 	}
 }
 
