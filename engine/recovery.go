@@ -244,6 +244,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 			MaxOpenFiles: e.openFilesPerStore(),
 			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
 			Budgets:  e.backgroundIOBudgets[i],
+			Work:     &e.opts.Latency.Shard(i).Work,
 			FindGaps: true, ScrubJournal: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
 		},
 		Now: e.now,

@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
@@ -250,7 +251,7 @@ func (fc *fileCache) flushEarly(seg *segment) {
 	fc.addUser(seg)
 	fc.flushesInFlight++
 	upTo := seg.writtenBytes
-	fc.s.submit(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
+	fc.s.submitAs(stat.WorkSweep, ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 		fc.flushesInFlight--
 		switch {
 		case op.Err == nil:
@@ -309,7 +310,7 @@ func (fc *fileCache) evictFromPageCache(seg *segment) {
 		}
 	}
 	fc.addUser(seg)
-	fc.s.submit(evict, func(*ring.Op) { fc.release(seg) })
+	fc.s.submitAs(stat.WorkSweep, evict, func(*ring.Op) { fc.release(seg) })
 }
 
 // markDirty makes the next sweep flush a file. Until then it stays open, see release.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -106,7 +107,11 @@ func (wb *writeback) runFileOp(st *stream, what string, op ring.Op, then func(*r
 	if op.Kind == ring.Open && s.files.deferOpen(func() { wb.runFileOp(st, what, op, then) }) {
 		return
 	}
-	s.submit(op, func(done *ring.Op) {
+	work := stat.WorkWriteback
+	if st.active == nil {
+		work = stat.WorkSegmentRoll
+	}
+	s.submitAs(work, op, func(done *ring.Op) {
 		switch {
 		case done.Err == nil:
 			then(done)
@@ -306,6 +311,9 @@ func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.O
 func (wb *writeback) activateSegment(st *stream, seg *segment) {
 	if st.linkedRunsLeft == 0 || !mutant.Is("linked-name-not-flushed") {
 		wb.s.sweep.syncDirLater(st.dir)
+	}
+	if st.id.Kind == Messages {
+		wb.s.work.count(stat.WorkSegmentRoll)
 	}
 	st.segs = append(st.segs, seg)
 	st.active, st.writeOffset = seg, 0

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -120,7 +121,7 @@ func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise fu
 	s, wb := l.s, &l.s.writer
 	f, runs := st.runs[st.firstUnwrittenRun].runFilePlace.File, st.runs[st.firstUnwrittenRun].runsInLinkableFile
 	st.runs[st.firstUnwrittenRun].runsInLinkableFile = 0
-	s.submit(ring.Op{Kind: ring.Link, Path: f.Path, Path2: path}, func(op *ring.Op) {
+	s.submitAs(stat.WorkSegmentRoll, ring.Op{Kind: ring.Link, Path: f.Path, Path2: path}, func(op *ring.Op) {
 		if op.Err != nil {
 			if !errors.Is(op.Err, fs.ErrExist) && !diskio.NotExist(op.Err) && !NoSpace(op.Err) {
 				f.CannotLink()

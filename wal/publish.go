@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -34,6 +35,8 @@ type atomicWrite struct {
 	unflushed bool
 	// st is the stream that the file belongs to, or nil.
 	st *stream
+	// work is the background work that the write belongs to, if any.
+	work stat.Work
 	// done is called once the file has its final name. It is not called after a failure.
 	done func()
 	// onMissingDir, if set, is called instead if the directory does not exist.
@@ -179,7 +182,7 @@ func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 	if pub.unflushed {
 		flags |= ring.Exclusive
 	}
-	s.submit(ring.Op{Kind: ring.Open, Path: tmp, Flags: flags}, func(op *ring.Op) {
+	s.submitAs(pub.work, ring.Op{Kind: ring.Open, Path: tmp, Flags: flags}, func(op *ring.Op) {
 		if pub.unflushed && errors.Is(op.Err, fs.ErrExist) { // a file with earlier content needs the flush; see rename
 			pub.unflushed = false
 			p.start(pub, slab)
@@ -189,8 +192,8 @@ func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 			return
 		}
 		fd = op.FD
-		s.submitInOrder([]ring.Op{{Kind: ring.Truncate, FD: fd}}, fail, func() {
-			p.write(fd, slab, pub.build(), 0, fail, func() {
+		s.submitInOrder(pub.work, []ring.Op{{Kind: ring.Truncate, FD: fd}}, fail, func() {
+			p.write(pub.work, fd, slab, pub.build(), 0, fail, func() {
 				p.rename(pub, slab, fd, func(op *ring.Op) bool {
 					if op.Kind == ring.Close {
 						fd = -1
@@ -203,7 +206,9 @@ func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 }
 
 // write writes the parts through the slab.
-func (p *atomicWriter) write(fd int, slab *ring.Slab, parts [][]byte, off int64, fail func(*ring.Op) bool, done func()) {
+func (p *atomicWriter) write(
+	work stat.Work, fd int, slab *ring.Slab, parts [][]byte, off int64, fail func(*ring.Op) bool, done func(),
+) {
 	buf := slab.Bytes()[:atomicWriteBufferBytes]
 	n := 0
 	for len(parts) > 0 && n < len(buf) {
@@ -221,7 +226,7 @@ func (p *atomicWriter) write(fd int, slab *ring.Slab, parts [][]byte, off int64,
 	if end%atomicWriteFlushBytes == 0 && !p.s.pausesDisabled && !p.s.Hurries() {
 		steps = append(steps, ring.Op{Kind: ring.Sync, FD: fd})
 	}
-	p.s.submitInOrder(steps, fail, func() { p.write(fd, slab, parts, end, fail, done) })
+	p.s.submitInOrder(work, steps, fail, func() { p.write(work, fd, slab, parts, end, fail, done) })
 }
 
 // rename flushes the file and gives it its name.
@@ -237,12 +242,12 @@ func (p *atomicWriter) rename(pub *atomicWrite, slab *ring.Slab, fd int, fail fu
 	}
 	done := func() { p.end(pub, slab, true) }
 	if pub.bestEffort {
-		p.s.submitInOrder(steps, fail, done)
+		p.s.submitInOrder(pub.work, steps, fail, done)
 		return
 	}
 	steps = append(steps, ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(pub.path)})
 	p.s.trash.beginReplace(pub.path, func(old *trashedFile) {
-		p.s.submitInOrder(steps, func(op *ring.Op) bool {
+		p.s.submitInOrder(pub.work, steps, func(op *ring.Op) bool {
 			stop := fail(op)
 			if stop {
 				p.s.trash.endReplace(old, false)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
@@ -98,7 +99,7 @@ func (r *partitionReplacement) runLinkOps(ops []ring.Op) {
 		s.Reset(r.st.id, r.first, r.done)
 		return
 	case len(ops) == 0:
-		s.syncDir(filepath.Dir(r.st.dir), r.onLinksDurable)
+		s.syncDir(stat.NoWork, filepath.Dir(r.st.dir), r.onLinksDurable)
 		return
 	}
 	s.kept.runNextLinkOp(ops, r.runLinkOps)

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -322,7 +323,7 @@ func (rs *partitionResetter) removeInOrder(r *partitionReset, steps []ring.Op) {
 	for _, dir := range rs.s.trash.dirsOfRemovals(steps[0].Path) {
 		flushes = append(flushes, ring.Op{Kind: ring.SyncDir, Path: dir})
 	}
-	rs.s.submitInOrder(flushes, rs.failOnRemovalError, rest)
+	rs.s.submitInOrder(stat.WorkRemoval, flushes, rs.failOnRemovalError, rest)
 }
 
 // failOnRemovalError fails the store if a step of removeInOrder has ended with a serious error, and reports whether so.

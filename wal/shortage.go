@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
@@ -120,11 +121,11 @@ func (s *Store) retryOnShortage(what string, err error, retry func()) bool {
 }
 
 // syncDir flushes a directory. If it cannot get a descriptor, no flush was attempted, so it is safe to retry.
-func (s *Store) syncDir(dir string, then func(*ring.Op)) {
-	s.submit(ring.Op{Kind: ring.SyncDir, Path: dir}, func(op *ring.Op) {
+func (s *Store) syncDir(work stat.Work, dir string, then func(*ring.Op)) {
+	s.submitAs(work, ring.Op{Kind: ring.SyncDir, Path: dir}, func(op *ring.Op) {
 		if !diskio.NoFiles(op.Err) || !s.files.waitForDescriptor("flush directory", op.Err, func() {
 			if s.err == nil { // as in runFileOp
-				s.syncDir(dir, then)
+				s.syncDir(work, dir, then)
 			}
 		}) {
 			then(op)

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -101,7 +102,7 @@ func (sf *sideFiles) publishCheckpoint(st *stream) {
 	st.checkpointFileNext = st.durableCheckpoint.Next
 	c := st.durableCheckpoint
 	sf.s.atomicWrites.add(&atomicWrite{
-		path: filepath.Join(st.dir, format.CheckpointFile), st: st,
+		path: filepath.Join(st.dir, format.CheckpointFile), st: st, work: stat.WorkCheckpoint,
 		build: func() [][]byte {
 			b := make([]byte, format.CheckpointLen)
 			format.PutCheckpoint(b, c)
@@ -119,7 +120,7 @@ func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
 func (sf *sideFiles) indexWrite(seg *segment, x *format.SegIndex) *atomicWrite {
 	x.StoresTimes = sf.storesTimes()
 	return &atomicWrite{
-		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st,
+		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st, work: stat.WorkSegmentRoll,
 		build: func() [][]byte {
 			b := make([]byte, format.IndexSize(x))
 			format.PutIndex(b, seg.st.id, seg.base, x)

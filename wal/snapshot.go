@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
@@ -88,7 +89,7 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 		return
 	}
 	pub := &atomicWrite{
-		path: path,
+		path: path, work: stat.WorkCheckpoint,
 		build: func() [][]byte {
 			head := make([]byte, format.SnapshotHeaderLen)
 			format.PutSnapshotHeader(head, &format.SnapshotHeader{Kind: kind, Epoch: epoch, Position: position}, data)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -129,6 +130,8 @@ type StoreOptions struct {
 	// Budgets are shared with the other stores on the device, which must use the same clock. nil gives the store
 	// budgets of its own.
 	Budgets *throttle.Device
+	// Work receives the counts and times of background work. It may be nil.
+	Work *stat.BackgroundWork
 	// PaceRemovals frees the space of large files in steps, while the disk has plenty. The disk must support
 	// ring.Freeable and ring.Shrink.
 	PaceRemovals bool
@@ -172,6 +175,9 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	setDefault((*int64)(&o.ScrubEvery), int64(DefaultScrubEvery))
 	if o.Budgets == nil {
 		o.Budgets = &throttle.Device{}
+	}
+	if o.Work == nil {
+		o.Work = &stat.BackgroundWork{}
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -232,6 +238,7 @@ type Store struct {
 	// opsInFlight counts operations at the disk.
 	opsInFlight int
 	spareTasks  []*diskTask
+	work        workMeter
 
 	streams       streamTable
 	streamList    []*stream
@@ -308,6 +315,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s.files = fileCache{s: s, fdWaiters: retryQueue{beginMessage: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
 		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
 	s.freeSpace = freeSpace{s: s, bytes: -1}
+	s.work.totals = o.Work
 	s.links.s = s
 	s.trash = newTrash(s)
 	s.writer = writeback{s: s, passThresholdBytes: o.WriteOutBytes}
@@ -456,6 +464,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.scrub.step()
 	}
 	s.stepClose()
+	s.work.step(now)
 	return s.nextStepAt()
 }
 
@@ -516,12 +525,16 @@ func (s *Store) pauseIfDue() bool {
 type diskTask struct {
 	op   ring.Op
 	s    *Store
+	work stat.Work
 	then func(*ring.Op)
 }
 
 // submit starts a copy of op and calls then with the result, which is valid until then returns. It is not meant for
 // work done for each record.
-func (s *Store) submit(op ring.Op, then func(*ring.Op)) {
+func (s *Store) submit(op ring.Op, then func(*ring.Op)) { s.submitAs(stat.NoWork, op, then) }
+
+// submitAs is submit for an operation whose time counts as background work.
+func (s *Store) submitAs(work stat.Work, op ring.Op, then func(*ring.Op)) {
 	var t *diskTask
 	if n := len(s.spareTasks); n > 0 {
 		t = s.spareTasks[n-1]
@@ -533,7 +546,8 @@ func (s *Store) submit(op ring.Op, then func(*ring.Op)) {
 		t = &diskTask{op: op, s: s}
 		t.op.Done = t.done
 	}
-	t.then = then
+	t.work, t.then = work, then
+	s.work.begin(work)
 	s.opsInFlight++
 	s.disk.Submit(&t.op)
 }
@@ -541,6 +555,7 @@ func (s *Store) submit(op ring.Op, then func(*ring.Op)) {
 func (t *diskTask) done(op *ring.Op) {
 	s, then := t.s, t.then
 	t.then = nil
+	s.work.end(t.work)
 	s.opsInFlight--
 	then(op)
 	op.Buf, op.Names = nil, nil

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -158,7 +159,7 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 	dr.lastSerial++
 	d.renamedDirPath = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.lastSerial))
 	from := format.TopicDir(s.o.Dir, d.topic)
-	s.submit(ring.Op{Kind: ring.Rename, Path: from, Path2: d.renamedDirPath}, func(op *ring.Op) {
+	s.submitAs(stat.WorkRemoval, ring.Op{Kind: ring.Rename, Path: from, Path2: d.renamedDirPath}, func(op *ring.Op) {
 		switch {
 		case isUnrenamable(op.Err):
 			d.renamedDirPath = from // remove it in place; the next start resumes if interrupted
@@ -169,7 +170,7 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 			return
 		}
 		dir := filepath.Dir(d.renamedDirPath)
-		s.syncDir(dir, func(op *ring.Op) {
+		s.syncDir(stat.WorkRemoval, dir, func(op *ring.Op) {
 			if op.Err != nil {
 				s.fail("flush directory", dir, op.Err)
 				return
@@ -229,7 +230,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 		return
 	}
 	dir := d.dirs[len(d.dirs)-1]
-	s.submit(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
+	s.submitAs(stat.WorkRemoval, ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
 		if diskio.NoFiles(op.Err) && s.files.waitForDescriptor("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
 			return
 		}
@@ -273,7 +274,7 @@ func (dr *topicDeleter) giveUp(d *topicDeletion, path string, err error) {
 
 // removeDir removes an empty directory.
 func (dr *topicDeleter) removeDir(d *topicDeletion, dir string) {
-	dr.s.submit(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
+	dr.s.submitAs(stat.WorkRemoval, ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
 		d.busy = false
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			dr.giveUp(d, dir, op.Err)

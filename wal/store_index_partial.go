@@ -3,6 +3,7 @@ package wal
 import (
 	"errors"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -30,6 +31,7 @@ func (sf *sideFiles) saveActiveIndex(st *stream) {
 	seg.savedIndexOffset = length
 	write := sf.indexWrite(seg, st.index.Resized(length))
 	write.unflushed = true
+	write.work = stat.WorkSweep
 	sf.s.atomicWrites.add(write)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -136,7 +137,7 @@ func (p *purger) finish() {
 		}
 		return true
 	}
-	s.submitInOrder(append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
+	s.submitInOrder(stat.WorkRemoval, append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
 		done := p.onPurged
 		p.busy, p.onPurged = false, nil
 		done(s.checkpointedRound)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -157,6 +158,7 @@ func (w *sweep) step() {
 				return
 			}
 			w.phase = sweepSnapshot
+			s.work.count(stat.WorkSweep)
 		case sweepSnapshot:
 			if w.beganWithCheckpointsHeld {
 				w.endWithoutCheckpoint()
@@ -217,7 +219,7 @@ func (w *sweep) syncFile(seg *segment) {
 			w.syncDone(seg, err)
 			return
 		}
-		s.submit(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
+		s.submitAs(stat.WorkSweep, ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 			if op.Err == nil {
 				// Writes submitted since the sweep began flushing stay dirty.
 				s.files.markFlushed(seg, seg.writtenBytesAtSweep)
@@ -250,7 +252,7 @@ func (w *sweep) syncDirs() bool {
 		w.dirs = w.dirs[:n]
 		s.filesSincePause++
 		w.flushesInFlight++
-		s.syncDir(dir, func(op *ring.Op) {
+		s.syncDir(stat.WorkSweep, dir, func(op *ring.Op) {
 			w.flushesInFlight--
 			// The directory of a topic that was deleted meanwhile has been renamed.
 			if op.Err != nil && !(diskio.NotExist(op.Err) && s.inDeletedTopic(dir)) {
@@ -327,21 +329,21 @@ func (w *sweep) tableRound() RoundNumber {
 
 // submitInOrder runs steps one after the other and then calls done. It passes every result to stop, and ends without
 // done if that returns true.
-func (s *Store) submitInOrder(steps []ring.Op, stop func(*ring.Op) bool, done func()) {
+func (s *Store) submitInOrder(work stat.Work, steps []ring.Op, stop func(*ring.Op) bool, done func()) {
 	if len(steps) == 0 {
 		done()
 		return
 	}
 	next := func(op *ring.Op) {
 		if !stop(op) {
-			s.submitInOrder(steps[1:], stop, done)
+			s.submitInOrder(work, steps[1:], stop, done)
 		}
 	}
 	if steps[0].Kind == ring.SyncDir {
-		s.syncDir(steps[0].Path, next)
+		s.syncDir(work, steps[0].Path, next)
 		return
 	}
-	s.submit(steps[0], next)
+	s.submitAs(work, steps[0], next)
 }
 
 // syncDirLater makes the next sweep flush a directory.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -156,7 +157,8 @@ func (t *tableWriter) writeRows(point format.JournalPoint, rows []sealedRow, don
 		return
 	}
 	off := int64(t.generation%2) * int64(slotBytes)
-	s.submit(ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}, func(op *ring.Op) { t.onWritten(path, op.Err, done) })
+	write := ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}
+	s.submitAs(stat.WorkCheckpoint, write, func(op *ring.Op) { t.onWritten(path, op.Err, done) })
 }
 
 func (t *tableWriter) onWritten(path string, err error, done func()) {
@@ -164,6 +166,7 @@ func (t *tableWriter) onWritten(path string, err error, done func()) {
 		t.s.fail("write checkpoint table", path, err)
 		return
 	}
+	t.s.work.count(stat.WorkCheckpoint)
 	t.s.trims.onCheckpointDurable()
 	done()
 }
@@ -198,7 +201,8 @@ func (t *tableWriter) create(path string, slotBytes, used int, point format.Jour
 		}
 		return true
 	}
-	s.submit(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.InPlace}, func(op *ring.Op) {
+	open := ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.InPlace}
+	s.submitAs(stat.WorkCheckpoint, open, func(op *ring.Op) {
 		if fail(op) {
 			return
 		}
@@ -214,7 +218,7 @@ func (t *tableWriter) create(path string, slotBytes, used int, point format.Jour
 		if t.fd >= 0 {
 			steps = append(steps, ring.Op{Kind: ring.Close, FD: t.fd})
 		}
-		s.submitInOrder(steps, fail, func() {
+		s.submitInOrder(stat.WorkCheckpoint, steps, fail, func() {
 			t.fd, t.slotBytes = fd, slotBytes
 			t.onWritten(path, nil, done)
 		})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
@@ -96,9 +97,10 @@ func (t *trash) isStopped() bool { return t.s.err != nil || t.s.closing.started 
 
 // remove takes the place of a ring.Remove, and calls then when the name is gone or cannot be removed.
 func (t *trash) remove(path string, then func(*ring.Op)) {
+	t.s.work.count(stat.WorkRemoval)
 	t.enter(t.newFile(path, renamedSuffix), func(f *trashedFile) {
 		if f.stage == stageRefused {
-			t.s.submit(f.nextOp(t.limits, 0), then)
+			t.s.submitAs(stat.WorkRemoval, f.nextOp(t.limits, 0), then)
 			return
 		}
 		t.add(f)
@@ -150,7 +152,11 @@ func (t *trash) enter(f *trashedFile, then func(*trashedFile)) {
 		return
 	}
 	t.moves++
-	t.s.submit(f.nextOp(t.limits, 0), func(op *ring.Op) {
+	work := stat.WorkRemoval
+	if f.replaced {
+		work = stat.WorkCheckpoint
+	}
+	t.s.submitAs(work, f.nextOp(t.limits, 0), func(op *ring.Op) {
 		t.moves--
 		t.dirMade = t.dirMade || op.Kind == ring.Mkdir
 		_ = f.apply(t.limits, op) // only a flush returns an error
@@ -233,11 +239,11 @@ func (t *trash) advanceFirst(stepBytes int64) {
 	op := t.files[0].nextOp(t.limits, stepBytes)
 	t.busy = true
 	if op.Kind == ring.SyncDir {
-		t.s.syncDir(op.Path, t.onFirstAdvanced)
+		t.s.syncDir(stat.WorkRemoval, op.Path, t.onFirstAdvanced)
 		return
 	}
 	t.pace.begin(t.s.now)
-	t.s.submit(op, t.onFirstAdvanced)
+	t.s.submitAs(stat.WorkRemoval, op, t.onFirstAdvanced)
 }
 
 func (t *trash) onFirstAdvanced(op *ring.Op) {
@@ -265,5 +271,5 @@ func (t *trash) removeDir() {
 		return
 	}
 	t.busy, t.dirMade, t.files = true, false, nil
-	t.s.submit(ring.Op{Kind: ring.Remove, Path: t.dir}, func(*ring.Op) { t.busy = false })
+	t.s.submitAs(stat.WorkRemoval, ring.Op{Kind: ring.Remove, Path: t.dir}, func(*ring.Op) { t.busy = false })
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -218,6 +219,9 @@ func (wb *writeback) endPass() {
 	}
 	moved := p.upTo.Round > s.lastWritten.Round
 	s.lastWritten = p.upTo
+	if p.pace.writtenBytes > 0 {
+		s.work.count(stat.WorkWriteback)
+	}
 	if moved && s.onWritten != nil {
 		s.onWritten(s.lastWritten.Round)
 	}
@@ -524,6 +528,7 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	st.writesInFlight++
 	wb.pass.writesInFlight++
 	s.opsInFlight++
+	s.work.begin(stat.WorkWriteback)
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
 	p.op.Buffered = fd == seg.fd
@@ -543,11 +548,13 @@ func (wb *writeback) markUnsealed(st *stream) {
 func (p *fileWrite) done(op *ring.Op) {
 	s, seg, w := p.s, p.seg, p.buf
 	s.opsInFlight--
+	s.work.end(stat.WorkWriteback)
 	switch full := NoSpace(op.Err); {
 	case op.Err == nil, full && seg.st.dropped:
 	case full && s.err == nil:
 		s.waitForSpace("write segment", op.Err, func() {
 			s.opsInFlight++
+			s.work.begin(stat.WorkWriteback)
 			s.disk.Submit(&p.op)
 		})
 		seg.st.resumeIndexLoads(seg)

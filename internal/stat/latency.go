@@ -133,6 +133,9 @@ type ShardLatency struct {
 
 	Delivery Histogram // apart from the others, because another thread writes it
 
+	// Work is written by the shard's store.
+	Work BackgroundWork
+
 	// DiskStalls is derived from samples of Flushing, outside the engine.
 	DiskStalls SharedDiskStalls
 }

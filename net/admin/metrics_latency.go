@@ -35,6 +35,10 @@ var (
 		"Time spent in stalled journal writes, including one in progress. Pauses of the process do not count.", "shard")
 	journalCurrentStall = gauge("journal_current_stall_seconds",
 		"Age of the journal write in progress if it has stalled, or 0.", "shard")
+	backgroundWork = counter("background_work_total", "Background work by kind: writeback (passes), sweep, "+
+		"checkpoint, segment_roll (new segments, including a partition's first) or removal (files).", "shard", "work")
+	backgroundWorkTime = counter("background_work_seconds_total",
+		"Time for which a kind of background work had an operation in flight at the disk.", "shard", "work")
 )
 
 // diagnosticsCollector needs no snapshot, so its metrics are served even if the engine does not respond.
@@ -64,6 +68,11 @@ func (c diagnosticsCollector) Collect(ch chan<- prometheus.Metric) {
 		for stage := range stat.Stages {
 			e.histogram(publishStage, &s.Stages[stage], shard, stage.String())
 			e.emit(slowCommits, float64(s.Slow[stage].Load()), shard, stage.String())
+		}
+		for _, work := range stat.Works {
+			count, atDisk := s.Work.Load(work)
+			e.emit(backgroundWork, float64(count), shard, work.String())
+			e.emit(backgroundWorkTime, atDisk.Seconds(), shard, work.String())
 		}
 		for peer, h := range s.Followers() {
 			e.histogram(followerAck, h, shard, peer)

@@ -17,7 +17,8 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 
 - **Do not sum over nodes.** Every node counts publishes, but only the leader counts deliveries.
 - **Counters restart** with the process. In a cluster, topic counters and those with a 'shard' label also restart
-  when the node steps down or finishes a catch-up. Histograms, slow commits and 'mortarmq_scrub_*' do not.
+  when the node steps down or finishes a catch-up. Histograms, slow commits, background work and 'mortarmq_scrub_*'
+  do not.
 - **Histograms** have 20 buckets that double from 25 µs, or 77 fine ones. See
   [Latency histograms](monitoring.md#latency-histograms).
 - **Group totals survive restarts.** At any moment, published = acknowledged + dropped + skipped + in flight + waiting.

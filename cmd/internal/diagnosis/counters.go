@@ -32,6 +32,8 @@ type LatencyCounters struct {
 
 	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard. 0.7.0 does not report them"`
 
+	BackgroundWork []WorkCounters `json:"background_work,omitempty" doc:"By kind. 0.8.0 does not report it"`
+
 	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see. 0.7.0 does not report them"`
 
 	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`

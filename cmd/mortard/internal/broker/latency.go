@@ -36,6 +36,7 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 			Count: stalls.Count, TotalUs: stalls.Total.Microseconds(), CurrentUs: stalls.Current.Microseconds(),
 		})
 	}
+	c.BackgroundWork = workCounters(s.diagnostics.latency.Shards())
 	if b := s.currentBackend(); b != nil {
 		v := b.View()
 		c.Leads, c.Epoch = v.Writable, v.Epoch
@@ -44,6 +45,19 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 		c.Problem = state
 	}
 	return c
+}
+
+func workCounters(shards []*stat.ShardLatency) (list []diagnosis.WorkCounters) {
+	for _, work := range stat.Works {
+		c := diagnosis.WorkCounters{Work: work.String()}
+		for _, shard := range shards {
+			count, atDisk := shard.Work.Load(work)
+			c.Count += count
+			c.AtDiskUs += atDisk.Microseconds()
+		}
+		list = append(list, c)
+	}
+	return list
 }
 
 func (s *source) followerCounters() []diagnosis.FollowerCounters {

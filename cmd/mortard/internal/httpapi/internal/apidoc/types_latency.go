@@ -17,6 +17,8 @@ var latencyTypes = map[string]goType{
 	"diagnosis.ShardDiskStalls":   {about: "A shard's stalled journal writes in the interval"},
 	"diagnosis.DiskStallCounters": {about: "A shard's stalled journal writes, including one in progress"},
 
+	"diagnosis.WorkCounters": {about: "One kind of background work since the process started"},
+
 	"diagnosis.LatencyCounters":  {"A node's counts and times since it started", fields{"started_at": timestamp}},
 	"diagnosis.CPUCounters":      {about: "How the process got its CPU time. Figures that the kernel lacks are 0"},
 	"diagnosis.FollowerCounters": {about: "What this node measured of a follower while it led"},
