@@ -42,6 +42,8 @@ var routes = [][]string{1: {
 	"/api/v1/topics/texts/groups/texters/running", "/api/v1/topics/texts/groups/texters/running?partition=0&limit=1",
 }, 7: {
 	"/api/v1/topics/texts/groups/texters/delayed",
+}, 8: {
+	"/api/v1/latency?target_ms=0", // a report's lists differ between runs, so the OpenAPI document stands for it
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
@@ -50,8 +52,8 @@ var samplingRoutes = []string{"/debug/pprof/profile?seconds=1", "/debug/pprof/tr
 var (
 	metricType   = regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`)
 	metricSample = regexp.MustCompile(`(?m)^\w+(\{.*\})?`)
-	// Which node has which role differs between runs.
-	nodeLabel = regexp.MustCompile(`\b(node|peer|follower)="\d+"`)
+	// Which node has which role differs between runs, and so do the directories.
+	volatileLabel = regexp.MustCompile(`\b(node|peer|follower|dir)="[^"]+"`)
 	// The list of features grows, and measurements come and go with time and with a node's role.
 	unstableFact = regexp.MustCompile(`/features #0\.features$|` +
 		`(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency|_per_s$`)
@@ -78,6 +80,9 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
 	d.awaitPeerClocks()
+	if release.isAtLeast(firstWithTimeLag) {
+		awaitTimeLags(d, v)
+	}
 	routes := upTo(release, routes)
 	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
 	if top == standalone {
@@ -129,7 +134,7 @@ func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
 				s[role+query+" metric "+m[1]] = m[2]
 			}
 			for _, series := range metricSample.FindAllString(string(body), -1) {
-				s[role+query+" series "+nodeLabel.ReplaceAllString(series, "$1")] = "present"
+				s[role+query+" series "+volatileLabel.ReplaceAllString(series, "$1")] = "present"
 			}
 		}
 	}

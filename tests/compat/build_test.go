@@ -26,6 +26,7 @@ var releases = []*version{
 	{name: "33fe3a8a", commit: "33fe3a8a023f29d26e28e93d655199b38eb4e367", level: 5},
 	{name: "bec86c59", commit: "bec86c59cd773b52166db67c45b443831b5ed5c3", level: 6},
 	{name: "9a876bad", commit: "9a876bad83a7321876f7bbc45e3cf8204389991a", level: 6},
+	{name: "d77b4762", commit: "d77b4762728c65372bee0ca41b4d6d5ccd026bde", level: 6},
 }
 
 var (
@@ -136,6 +137,11 @@ func with(f feature.Feature) []*version {
 // below returns the releases that do not support a level.
 func below(level feature.Level) []*version {
 	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level >= level })
+}
+
+// isAtLeast reports whether a release is the given one or a later one.
+func (v *version) isAtLeast(release *version) bool {
+	return slices.Index(releases, v) >= slices.Index(releases, release)
 }
 
 // upTo joins the entries of a table that a release supports. Entry n has what the nth release added, counting from 1.

@@ -18,12 +18,14 @@ type step struct {
 	command  string
 	code     int
 	volatile []int
+	// volatileFields are the fields of its JSON that differ between runs, besides those of volatileField.
+	volatileFields []string
 	// seed, if set, runs before the command. It is for state that would make the output of other steps vary.
 	seed func(*deployment)
 }
 
 // scripts has the commands that came with each release. They run in turn, after seedDeadLetters,
-// seedKafkaGroup and seedRetries. TEMP is an empty directory.
+// seedKafkaGroup and seedRetries. TEMP is an empty directory, and KAFKA is the address of the Kafka listener.
 var scripts = [][]step{1: {
 	{command: "version", volatile: []int{0, 1, 2}},
 	{command: "hash-token example"},
@@ -190,6 +192,22 @@ var scripts = [][]step{1: {
 	{command: "groups delayed senders --topic reminders --match a --partition 0 --limit 1"},
 	{command: "groups delayed senders", code: 2},
 	{command: "latency --duration 0s", code: 2},
+}, 8: {
+	{command: "latency --target 11s", code: 2},
+	{command: "bench --messages 10 --partitions 2", volatile: []int{2, 3, 4}},
+	{
+		command:  "bench --kafka KAFKA --messages 10 --partitions 1 --replication-factor 1 --kafka-config flush.messages=1",
+		volatile: []int{2, 3, 4},
+	},
+	{command: "bench --kafka KAFKA --rate 100 --duration 100ms --consume", volatile: []int{2, 3, 4, 6, 7, 8, 9}},
+	{
+		command:  "backup TEMP/backup",
+		volatile: []int{0, 4, 5}, volatileFields: []string{"cluster_id", "bytes", "copied_bytes"},
+	},
+	{
+		command:  "restore TEMP/backup --data-dir TEMP/restored --shards 2 --dry-run",
+		volatile: []int{2, 3, 4}, volatileFields: []string{"partitions", "bytes", "free_bytes"},
+	},
 }}
 
 // createTrials is no step of its own, because the topic's id depends on when compaction's hidden topic was created.
@@ -240,6 +258,7 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 	seedKafkaGroup(d)
 	seedRetries(d)
 	steps, temp := upTo(release, scripts), t.TempDir()
+	placeholders := strings.NewReplacer("TEMP", temp, "KAFKA", d.Broker().KafkaAddr)
 	for i, st := range slices.Concat(steps, scriptAfterStop) {
 		if i == len(steps) {
 			d.stopAll()
@@ -251,20 +270,22 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 			st.command = "--json " + st.command
 		}
 		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
-		r := d.cli(cli, strings.ReplaceAll(st.command, "TEMP", temp))
+		r := d.cli(cli, placeholders.Replace(st.command))
 		if r.code != st.code {
 			t.Errorf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr)
 		}
-		s.addOutput(name, strings.ReplaceAll(r.stdout, temp, "TEMP"), st.volatile)
+		s.addOutput(name, strings.ReplaceAll(r.stdout, temp, "TEMP"), st.volatile, st.volatileFields...)
 	}
 	return s
 }
 
 // addOutput records piped output. JSON may gain fields; text must stay the same, because scripts count its lines and columns.
-func (s surface) addOutput(name, output string, volatileColumns []int) {
+func (s surface) addOutput(name, output string, volatileColumns []int, volatileFields ...string) {
 	output = producerID.ReplaceAllString(timestamp.ReplaceAllString(output, "TIME"), "${1}0")
 	if strings.HasPrefix(output, "{") || strings.HasPrefix(output, "[") {
-		s.addJSON(name, output, volatileField)
+		s.addJSON(name, output, func(field string) bool {
+			return volatileField(field) || slices.Contains(volatileFields, field)
+		})
 		return
 	}
 	lines := strings.Split(output, "\n")

@@ -67,6 +67,7 @@ var stateWriters = [][]func(d *deployment, prefix string) state{
 	5: {writeImported, writeOverriddenQueue},
 	6: {writeHeldIDs, writeCancellations, writeLimitedQueues, writeSparseBatches},
 	7: {}, // no format changed
+	8: {}, // no format changed
 }
 
 func writeDataset(d *deployment, topic string) *dataset {

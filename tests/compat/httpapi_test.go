@@ -90,6 +90,8 @@ var httpScripts = [][]string{2: {
 	`PUT /topics/reminders {"partitions":1}`,
 	`PUT /topics/reminders/groups/senders {}`,
 	`GET /topics/reminders/groups/senders/delayed?partition=0&limit=1&match=a`,
+}, 8: {
+	// It added only fields and parameters, which the OpenAPI document has.
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)

@@ -36,6 +36,7 @@ func compare(t *testing.T, released, next surface, minFacts int) {
 }
 
 // addJSON records every value in a stream of JSON documents. For fields that are volatile, it records only the type.
+// It leaves out the time lag, which is absent until the broker has sampled it; awaitTimeLags checks that field.
 func (s surface) addJSON(name, text string, volatile func(field string) bool) {
 	var add func(path, field string, value any)
 	add = func(path, field string, value any) {
@@ -43,7 +44,9 @@ func (s surface) addJSON(name, text string, volatile func(field string) bool) {
 		case map[string]any:
 			s[path] = "object"
 			for key, v := range value {
-				add(path+"."+key, key, v)
+				if key != timeLagField {
+					add(path+"."+key, key, v)
+				}
 			}
 		case []any:
 			s[path] = fmt.Sprintf("array of %d", len(value))
