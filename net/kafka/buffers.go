@@ -3,12 +3,31 @@ package kafka
 import (
 	"math/bits"
 	"sync"
+	"time"
 )
 
 // inflateBuffers pools the scratch buffers for decompression, each of which grows to the size of a batch. They start
 // large because the Java client's compressed frames do not state their decompressed size. The zstd and LZ4 decoders are
 // fast on such frames only if the buffer has a whole block of spare space.
 var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<20)) }}
+
+// timerPool holds stopped timers.
+var timerPool sync.Pool
+
+// getTimer is time.NewTimer with a reused timer. The caller returns it with putTimer.
+func getTimer(d time.Duration) *time.Timer {
+	t, ok := timerPool.Get().(*time.Timer)
+	if !ok {
+		return time.NewTimer(d)
+	}
+	t.Reset(d)
+	return t
+}
+
+func putTimer(t *time.Timer) {
+	t.Stop()
+	timerPool.Put(t)
+}
 
 // bufferPools[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
 var bufferPools [26]sync.Pool

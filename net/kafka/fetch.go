@@ -58,6 +58,8 @@ type fetcher struct {
 type responseBuilder struct {
 	// partitionFetches has the read state of the partitions that are read.
 	partitionFetches []partitionFetch
+	// reportedResults has the partitions of the finished response, whose topics point into it.
+	reportedResults []kmsg.FetchResponseTopicPartition
 	// batchBytes is the total size of the batches added so far. The response should have between minBytes and maxBytes
 	// of them. reservedMemory is their reservation in the memory budget.
 	batchBytes, minBytes, maxBytes int
@@ -72,10 +74,10 @@ type responseBuilder struct {
 
 // partitionFetch is the state of reading one partition for a Fetch.
 type partitionFetch struct {
-	partition *sessionPartition // nil in a read-ahead
-	result    *kmsg.FetchResponseTopicPartition
-	read      engine.Read // From is the next sequence wanted
-	batches   *batchList  // nil until the partition has batches
+	partition *sessionPartition                 // nil in a read-ahead
+	result    *kmsg.FetchResponseTopicPartition // borrowed from partition, until fetchPlan.finish
+	read      engine.Read                       // From is the next sequence wanted
+	batches   *batchList                        // nil until the partition has batches
 	// firstSequence and maxBytes come from the request.
 	firstSequence uint64
 	maxBytes      int
@@ -147,7 +149,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	if mayWait(req) {
 		f.watches.watchIdlePartitions(c, f.partitionFetches)
 	}
-	f.plan.finish(resp, f.partitionFetches)
+	f.reportedResults = f.plan.finish(resp, f.partitionFetches)
 	f.incrementalFetch.finish(c, resp)
 	f.settleKeptMemory()
 	c.Session.ChargeConsume(f.batchBytes)
@@ -402,7 +404,7 @@ func (c *conn) addBatches(p *partitionFetch, encoder *record.Encoder) (err error
 		return nil
 	}
 	if p.batches == nil {
-		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
+		p.batches = newBatchList(&c.s.memory.borrowedReadCount)
 	}
 	var next uint64
 	before := p.batches.Len()
@@ -490,8 +492,8 @@ func (c *conn) awaitRecords(req *kmsg.FetchRequest, deadline time.Time, poll boo
 	if poll {
 		wait = min(wait, fetchPollInterval)
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
+	timer := getTimer(wait)
+	defer putTimer(timer)
 	select {
 	case <-f.watches.wake:
 	case <-timer.C:
@@ -535,6 +537,8 @@ func (g *responseBuilder) release() {
 		g.shareFetchBuffer = nil
 	}
 	clear(g.partitionFetches)
+	resultLists.put(g.reportedResults)
+	g.reportedResults = nil
 	g.reservedMemory.release()
 	g.partitionFetches = shrinkFetchList(g.partitionFetches[:0])
 	g.batchBytes, g.missingBytes, g.respondNow, g.limitReached = 0, 0, false, false

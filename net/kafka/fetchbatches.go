@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"sync"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine"
@@ -31,6 +32,15 @@ type batchList struct {
 	// ranges.
 	fileRanges      []fileRange
 	fileEndSequence uint64
+}
+
+var batchListPool = sync.Pool{New: func() any { return new(batchList) }}
+
+// newBatchList returns an empty list, which the caller must release.
+func newBatchList(listenerBorrowCount *atomic.Int32) *batchList {
+	b := batchListPool.Get().(*batchList)
+	b.listenerBorrowCount = listenerBorrowCount
+	return b
 }
 
 // add appends the records that r has read; see record.Encoder.Append. It borrows r's buffer instead of copying large
@@ -104,8 +114,11 @@ func (b *batchList) releaseFileRanges() {
 	b.fileRanges = nil
 }
 
+// release frees everything that b holds. b must not be used again.
 func (b *batchList) release() {
 	b.releaseBorrowed()
 	b.releaseFileRanges()
 	putBuffer(b.buf)
+	*b = batchList{}
+	batchListPool.Put(b)
 }

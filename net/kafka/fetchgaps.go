@@ -39,7 +39,7 @@ func (c *conn) skipGap(p *partitionFetch) {
 		return
 	}
 	if p.batches == nil {
-		p.batches = &batchList{listenerBorrowCount: &c.s.memory.borrowedReadCount}
+		p.batches = newBatchList(&c.s.memory.borrowedReadCount)
 	}
 	f.batchBytes += p.batches.addAbortMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
 	p.bytesLeft = 0

@@ -108,7 +108,7 @@ func (l *fetchPlan) planPartition(c *conn, p *sessionPartition, t *coord.Topic, 
 		watch.offsets().copyTo(p.result)
 	}
 	maxBytes := max(int(asked.maxBytes), 1)
-	f.partitionFetches = append(growFetchList(f.partitionFetches), partitionFetch{
+	f.partitionFetches = append(partitionFetchLists.grow(f.partitionFetches, 1), partitionFetch{
 		partition: p, result: p.result, firstSequence: from, maxBytes: maxBytes, bytesLeft: maxBytes,
 		lastFetchedEpoch: asked.lastFetchedEpoch, atEnd: watch != nil, watch: watch,
 		read: engine.Read{
@@ -119,13 +119,14 @@ func (l *fetchPlan) planPartition(c *conn, p *sessionPartition, t *coord.Topic, 
 }
 
 func (l *fetchPlan) addActive(p *sessionPartition) {
-	p.result, p.watch = new(kmsg.FetchResponseTopicPartition), nil
+	p.result, p.watch = resultPool.Get().(*kmsg.FetchResponseTopicPartition), nil
 	p.initResult(p.result)
 	l.active = append(l.active, p)
 }
 
 func (l *fetchPlan) park(p *sessionPartition, w *partitionWatch) {
-	p.result, p.watch = nil, w
+	p.releaseResult()
+	p.watch = w
 	l.hasUnreportedParked = l.hasUnreportedParked || w.offsets() != p.reportedOffsets
 }
 
@@ -157,12 +158,13 @@ func (l *fetchPlan) bytes() int {
 }
 
 // finish fills resp with the partitions that have something to report, in read order. It sorts parts in the same way.
-func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) {
+// It returns the list that holds those partitions, which the caller returns to resultLists once resp is encoded.
+func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) []kmsg.FetchResponseTopicPartition {
 	if !slices.IsSortedFunc(l.active, byReadOrder) {
 		slices.SortFunc(parts, func(a, b partitionFetch) int { return byReadOrder(a.partition, b.partition) })
 	}
 	candidates := l.candidates()
-	included := make([]kmsg.FetchResponseTopicPartition, 0, len(candidates)) // never grows: parts point into it
+	included := resultLists.get(len(candidates)) // never grows: parts point into it
 	var lastTopic unique.Handle[topicRef]
 	for _, p := range candidates {
 		out := &included[:len(included)+1][len(included)]
@@ -175,7 +177,7 @@ func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) {
 		hasRecords := false
 		if len(parts) > 0 && parts[0].partition == p { // a parked, refused or referred partition has no partitionFetch
 			part := &parts[0]
-			parts, hasRecords = parts[1:], part.hasRecords()
+			parts, hasRecords, part.result = parts[1:], part.hasRecords(), nil
 			if hasRecords {
 				part.result = out
 			} else if part.isIdle() {
@@ -183,6 +185,7 @@ func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) {
 			}
 		}
 		if !l.session.recordOutcome(p, out, hasRecords) {
+			*out = kmsg.FetchResponseTopicPartition{}
 			continue
 		}
 		included = included[:len(included)+1]
@@ -195,6 +198,7 @@ func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) {
 		t.Partitions = included[len(included)-len(t.Partitions)-1:]
 	}
 	*l = fetchPlan{}
+	return included
 }
 
 // candidates returns, in read order, the active partitions and the parked ones whose offsets the consumer lacks.

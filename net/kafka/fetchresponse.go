@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -11,20 +10,39 @@ import (
 
 // minZeroCopyBytes is the size from which a partition's batches are written to the socket from their own buffer.
 // Smaller ones are copied into the response's buffer.
-const minZeroCopyBytes = 16 << 10
+const minZeroCopyBytes = record.MinBorrowedBodyLen
 
 // encodedPartitionBytes is the most that a partition without records and tags takes in a Fetch response.
 const encodedPartitionBytes = 42
 
+// isCopied reports whether encodeFetch copies a partition's batches into the response's buffer.
+func isCopied(b *record.Batches) bool {
+	return len(b.BorrowedBodies) == 0 && b.Len() < minZeroCopyBytes
+}
+
+// measureBatches returns how many bytes of the batches in parts encodeFetch copies, and the most pieces that it returns.
+func measureBatches(parts []partitionFetch) (copiedBytes, pieces int) {
+	for i := range parts {
+		switch b := parts[i].batches; {
+		case b == nil:
+		case isCopied(&b.Batches):
+			copiedBytes += b.Len()
+		default:
+			pieces += 2 + 2*len(b.BorrowedBodies)
+		}
+	}
+	return copiedBytes, pieces + 1
+}
+
 // encodeFetch encodes a Fetch response as a list of pieces. It replaces kmsg's encoder, which would copy all batches.
 // Each piece is either a slice of *buf or a part of the larger batches. The batches come from parts, which are in the
-// same order as the partitions of resp.
+// same order as the partitions of resp. The pieces are appended to frame, which must be empty.
 //
 // The list of aborted transactions is always null. The only tagged fields are the diverging epoch and the leader
 // hints.
 func encodeFetch(
-	buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch,
-) (frame []record.Piece) {
+	frame []record.Piece, buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []partitionFetch,
+) []record.Piece {
 	resp.SetVersion(h.version)
 	e := wireWriter{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size
@@ -65,10 +83,13 @@ func encodeFetch(
 				b, parts = parts[0].batches.Batches, parts[1:]
 			}
 			e.length(b.Len())
-			if len(b.BorrowedBodies) == 0 && b.Len() < minZeroCopyBytes {
+			if isCopied(&b) {
 				e.b = append(e.b, b.OwnedBytes...)
 			} else {
-				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())
+				frame = append(frame, record.Piece{Data: e.b[start:]})
+				for piece := range b.Pieces() {
+					frame = append(frame, piece)
+				}
 				start, external = len(e.b), external+b.Len()
 			}
 			e.partitionTags(p)

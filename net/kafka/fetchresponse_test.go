@@ -48,7 +48,7 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 			}
 		}
 		var parts [][]byte
-		for _, piece := range encodeFetch(new([]byte), h, resp, gathered) {
+		for _, piece := range encodeFetch(nil, new([]byte), h, resp, gathered) {
 			parts = append(parts, piece.Data)
 		}
 		if len(parts) != 7 || !bytes.Equal(bytes.Join(parts, nil), appendResponse(nil, h, resp)) {

@@ -51,6 +51,14 @@ func (p *sessionPartition) initResult(out *kmsg.FetchResponseTopicPartition) {
 	out.Partition, out.HighWatermark = p.fetchParams.partition, -1
 }
 
+// releaseResult ends p's time as an active partition, if it is one. Its result must not be used again.
+func (p *sessionPartition) releaseResult() {
+	if p.result != nil {
+		resultPool.Put(p.result)
+		p.result = nil
+	}
+}
+
 // unreportedOffsets is the value of sessionPartition.reportedOffsets that forces a partition into the next response. No
 // successful result has these offsets.
 var unreportedOffsets = logOffsets{-1, -1, -1}
@@ -141,7 +149,8 @@ func (s *fetchSession) unwatchedPartitions() (due []*sessionPartition) {
 // include it.
 func (s *fetchSession) recordOutcome(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
 	before := p.reportedOffsets
-	p.result, p.reportedOffsets = nil, offsetsIn(out)
+	p.releaseResult()
+	p.reportedOffsets = offsetsIn(out)
 	if out.ErrorCode != 0 {
 		p.reportedOffsets = unreportedOffsets // so that the consumer also learns when the error ends
 	}

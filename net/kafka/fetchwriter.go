@@ -141,7 +141,9 @@ func setTCPCork(socket syscall.RawConn, on int) {
 // writeMemoryPieces sends the given number of pieces from the start of unsentPieces, with vectored writes. They must
 // all be in memory.
 func (w *fetchWriter) writeMemoryPieces(pieces int) error {
-	buffers := make(net.Buffers, pieces)
+	vector := writeVectors.get(pieces)[:pieces]
+	defer writeVectors.put(vector)
+	buffers := net.Buffers(vector)
 	for i := range buffers {
 		buffers[i] = w.unsentPieces[i].Data
 	}

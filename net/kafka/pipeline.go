@@ -105,21 +105,22 @@ func (c *conn) writeFinishedResponses() {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	buf, n, hangUp := getBuffer(0), 0, false
-	defer putBuffer(buf)
 	// Building a response may read the log, and so may hang. The request is popped only afterwards, so that the
 	// watchdog still sees it.
 	for r := p.oldest(); r != nil && r.finished.Load(); r = p.pop() {
-		r.batchMemory.release()
-		if n++; p.timedOut {
-			continue
+		n++
+		if !p.timedOut {
+			resp, ok := r.buildResponse()
+			if r.acks != 0 {
+				buf = resp.appendTo(buf, r.requestHeader)
+			}
+			resp.release()
+			// With acks=0, closing the connection is the only way to report an error.
+			hangUp = hangUp || r.mustReconnect.Load() || (r.acks == 0 && !ok)
 		}
-		hangUp = hangUp || r.mustReconnect.Load()
-		if resp, ok := r.buildResponse(); r.acks != 0 {
-			*buf = appendResponse(*buf, r.requestHeader, resp)
-		} else if !ok {
-			hangUp = true // with acks=0, closing the connection is the only way to report an error
-		}
+		r.releaseBatches()
 	}
+	defer putBuffer(buf)
 	if (len(*buf) > 0 && c.write(*buf) != nil) || hangUp {
 		_ = c.tcp.Close()
 	}
@@ -139,7 +140,9 @@ func (c *conn) timeOutPipeline() {
 	var frames []byte
 	for i, r := 0, p.oldest(); r != nil && r.watchdogDeadline.started(); i, r = i+1, p.at(i+1) {
 		if r.acks != 0 {
-			frames = appendResponse(frames, r.requestHeader, r.responseSoFar())
+			resp := r.responseSoFar()
+			frames = appendResponse(frames, r.requestHeader, &resp.ProduceResponse)
+			resp.release()
 		}
 	}
 	if len(frames) > 0 {

@@ -25,6 +25,8 @@ import (
 const (
 	firstFlexibleProduceVersion = 9
 	acksAll                     = -1
+	// maxPresizedBatches bounds the batches for which memory is taken before they are decoded.
+	maxPresizedBatches = 128
 	// congestionPause is how long a connection waits before it checks a shard's full queue again.
 	congestionPause    = time.Millisecond
 	outOfOrderText     = "the batch is neither the producer's next one nor one of its last five"
@@ -38,7 +40,8 @@ type pendingProduce struct {
 	engine          *engine.Engine
 	acks            int16
 	transactionalID string
-	batches         []producedBatch
+	// batches is from producedBatchLists, and returns there when the request leaves the pipeline.
+	batches []producedBatch
 	// partitionsToAdd has the partitions that the request adds to its transaction.
 	partitionsToAdd []kafkatxn.Partition
 	// admittedAt is when the request was completely read and had passed the user's quota. Its latency is measured from
@@ -59,6 +62,8 @@ type pendingProduce struct {
 	// change.
 	watchdogDeadline tickDeadline
 }
+
+var producedBatchLists listPool[producedBatch]
 
 // producedBatch is the part of a request for one partition.
 type producedBatch struct {
@@ -141,13 +146,16 @@ func (r *pendingProduce) decode(body wireReader) error {
 		if len(topic) > protocol.MaxTopicLen {
 			return badRequestError("Produce names a topic of %d bytes", len(topic))
 		}
-		for n := body.length(); n > 0 && !body.malformed; n-- {
+		n := body.length()
+		// The declared length is trusted only as far as the rest of the request could hold batches.
+		r.batches = producedBatchLists.grow(r.batches, int(min(n, int64(len(body.rest)/record.HeaderLen), maxPresizedBatches)))
+		for ; n > 0 && !body.malformed; n-- {
 			if len(r.batches) == maxProduceBatches {
 				return badRequestError("Produce has more than %d partitions", maxProduceBatches)
 			}
 			b := producedBatch{topic: topic, partition: body.int32(), records: body.bytes()}
 			b.importEntry, b.imported = body.findTag(importwire.Tag)
-			r.batches = append(r.batches, b)
+			r.batches = append(producedBatchLists.grow(r.batches, 1), b)
 		}
 		body.skipTags()
 	}
@@ -331,9 +339,9 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 }
 
 // buildResponse returns the response to a finished request and updates the counters. ok is set if every batch was
-// stored.
-func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
-	resp, ok = kmsg.NewPtrProduceResponse(), true
+// stored. The caller releases the response.
+func (r *pendingProduce) buildResponse() (resp *produceResponse, ok bool) {
+	resp, ok = newProduceResponse(len(r.batches)), true
 	counters := &r.conn.s.counters
 	for i := range r.batches {
 		b := &r.batches[i]
@@ -376,36 +384,28 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 				out.ErrorMessage = &b.errorMessage
 			}
 		}
-		addProduceResult(resp, b.topic, out)
+		resp.add(b.topic, out)
 	}
 	if !ok {
-		r.addLeaderHints(resp)
+		r.addLeaderHints(&resp.ProduceResponse)
 	}
 	return resp, ok
 }
 
 // responseSoFar returns a response without waiting. If the request is unfinished, all its batches time out.
-func (r *pendingProduce) responseSoFar() *kmsg.ProduceResponse {
+func (r *pendingProduce) responseSoFar() *produceResponse {
 	if r.finished.Load() {
 		resp, _ := r.buildResponse()
 		return resp
 	}
-	resp, out := kmsg.NewPtrProduceResponse(), kmsg.NewProduceResponseTopicPartition()
+	resp, out := newProduceResponse(len(r.batches)), kmsg.NewProduceResponseTopicPartition()
 	out.BaseOffset, out.ErrorCode, out.ErrorMessage = -1, api.ErrRequestTimedOut, new(outcomeUnknownText)
 	for i := range r.batches {
 		out.Partition = r.batches[i].partition
-		addProduceResult(resp, r.batches[i].topic, out)
+		resp.add(r.batches[i].topic, out)
 	}
 	r.conn.s.counters.refusedBatches.Add(uint64(len(r.batches)))
 	return resp
-}
-
-func addProduceResult(resp *kmsg.ProduceResponse, topic string, out kmsg.ProduceResponseTopicPartition) {
-	if n := len(resp.Topics); n == 0 || resp.Topics[n-1].Topic != topic {
-		resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: topic})
-	}
-	t := &resp.Topics[len(resp.Topics)-1]
-	t.Partitions = append(t.Partitions, out)
 }
 
 func tooLargeError(format string, args ...any) error {

@@ -61,3 +61,10 @@ func (r *pendingProduce) chargeBatches() {
 		r.batchMemory.settle(n)
 	}
 }
+
+// releaseBatches frees the state of a finished request's batches. The caller holds the pipeline's writeMu.
+func (r *pendingProduce) releaseBatches() {
+	r.batchMemory.release()
+	producedBatchLists.put(r.batches)
+	r.batches = nil
+}

@@ -39,25 +39,32 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	for _, t := range resp.Topics {
 		partitions += len(t.Partitions)
 	}
-	buf := getBuffer(max(4096, partitions*encodedPartitionBytes))
+	f, headerBytes := &c.fetcher, max(4096, partitions*encodedPartitionBytes)
+	c.chargeAsResponse(bufferCapacity(headerBytes) + partitions*reportedPartitionBytes +
+		len(f.partitionFetches)*activePartitionBytes)
+	copiedBytes, pieceCount := measureBatches(f.partitionFetches)
+	buf := getBuffer(headerBytes + copiedBytes)
 	defer putBuffer(buf)
-	c.chargeAsResponse(cap(*buf) + partitions*reportedPartitionBytes +
-		len(c.fetcher.partitionFetches)*activePartitionBytes)
+	pieces := encodeFetch(pieceLists.get(pieceCount), buf, h, resp, f.partitionFetches)
+	defer pieceLists.put(pieces)
 	c.transfer.begin(c, sending, c.accounts[forFetch])
 	defer c.transfer.end()
-	current, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
-	out := fetchWriter{
-		s: c.s, netConn: c.netConn, response: &current,
-		unsentPieces: encodeFetch(buf, h, resp, current.partitionFetches),
-	}
+	out := fetchWriter{s: c.s, netConn: c.netConn, response: &f.responseBuilder, unsentPieces: pieces}
 	c.socket.buffers.CountWrite(out.unsentBytes())
 	if !c.s.opts.Sendfile {
-		out.fileVerifier = &c.fetcher.fileVerifier
+		out.fileVerifier = &f.fileVerifier
 	}
-	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
-		return out.write()
+	if next := f.predictNextReads(); len(next) > 0 && c.Session.ConsumeDelay() <= 0 {
+		return c.writeAndReadAhead(out, next)
 	}
+	return out.write()
+}
+
+// writeAndReadAhead performs the reads in next while another goroutine writes the current response.
+func (c *conn) writeAndReadAhead(out fetchWriter, next []partitionFetch) error {
+	current := c.fetcher.responseBuilder
 	defer current.release()
+	out.response = &current
 	written := make(chan error, 1)
 	go func() {
 		err := out.write()

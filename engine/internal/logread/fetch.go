@@ -92,6 +92,7 @@ type Fetcher struct {
 	waitingFetches container.Heap[*fetch]
 	dueFetches     topicqueue.Queue[*fetch]
 	fetchesReading []*fetch
+	pool           fetchPool
 
 	blockedCount atomic.Int32 // the fetches that their connections block
 	turnBytes    int          // what the current call of ServeDue has cost
@@ -114,6 +115,7 @@ type fetch struct {
 	heapPosition       int
 	readingPosition    int  // its index in Fetcher.fetchesReading plus 1, or 0
 	fileRangesDisabled bool // set once a file range was rejected; the fetch then reads into memory
+	closed             bool
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 
@@ -123,20 +125,16 @@ type fetch struct {
 	prev, next     *fetch        // in the partition's fetchList
 }
 
-// readingFetch is a fetch and its iterator, in one allocation.
-type readingFetch struct {
-	fetch    fetch
-	iterator Iterator
-}
-
-// newFetch allocates a fetch for sink. A watch reads nothing, and saves about half the memory by having no iterator.
+// newFetch returns a fetch for sink, which is a watch or has an iterator.
 func (x *Fetcher) newFetch(sink Sink, p *Partition, opts Options) *fetch {
 	if w, ok := sink.(Watcher); ok && w.Watches() != nil {
-		return &fetch{knownBounds: w.Watches()}
+		f := x.pool.getWatch()
+		f.knownBounds = w.Watches()
+		return f
 	}
-	r := &readingFetch{iterator: x.Store.Iterator(p, opts)}
-	r.fetch.iter = &r.iterator
-	return &r.fetch
+	f := x.pool.getRead()
+	*f.iter = x.Store.Iterator(p, opts)
+	return f
 }
 
 func (f *fetch) closeIterator() {
@@ -156,7 +154,8 @@ func (x *Fetcher) OpenCount() int { return x.openCount }
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
-	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps}
+	_, direct := sink.(Watcher)
+	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps, releasesSoon: direct}
 	f := x.newFetch(sink, p, opts)
 	f.fetchVisibility, f.sink, f.requestID, f.deadline = v, sink, req, deadline
 	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
@@ -232,6 +231,9 @@ func (x *Fetcher) ServeDue(now time.Duration, wallMs uint64) {
 		x.wakeNextBlocked(f.conn)
 		x.dueFetches.Charge(f.partition.Stream.Topic, x.turnBytes-before)
 		x.turnBytes += fetchOverheadBytes
+		if f.closed { // one that ends elsewhere, such as after a disk read, is left to the garbage collector
+			x.pool.put(f)
+		}
 	}
 }
 
@@ -517,6 +519,7 @@ func (x *Fetcher) close(f *fetch) {
 	}
 	x.unblock(f)
 	x.untrackRead(f)
+	f.closed = true
 	x.openCount--
 	x.admission.release(f)
 	f.partition.fetches.remove(f)

@@ -45,6 +45,9 @@ type Options struct {
 	// stopAtHole is for readers that cannot handle gaps. When a sparse batch is split into ordinary ones, the result
 	// ends before the first sequence that has no message.
 	stopAtHole bool
+	// releasesSoon is for readers inside the broker, which copy a few records and release them at once. They can be
+	// given a round's memory for however few bytes, whereas a slow connection would keep the whole round in use.
+	releasesSoon bool
 }
 
 // Iterator reads a partition, wherever its records are. It never blocks: after NeedsLoad, the caller calls Load and
@@ -146,7 +149,7 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	p.findInTail(&it.tailPos, seq, &hit)
 	first := hit.Record.Sequence
 	records, next := hit.takeRecords(max(limit, hit.Size))
-	if len(records) >= minInPlaceBytes {
+	if len(records) >= minInPlaceBytes || (it.opts.releasesSoon && next > p.Last) {
 		it.buf.replaceWithRecords(&recordRun{owner: hit.MemoryOwner, data: records, first: first, last: next - 1})
 		return true
 	}
