@@ -463,7 +463,7 @@ soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
 # Only rows that are chosen by name can need the model.
-bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|faults|links] [PROFILE=1] [ARGS=--help]
+bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|steady|faults|links] [PROFILE=1] [ARGS=--help]
 	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
 		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows '$(ROWS)') $(if $(PROFILE),--profile) $(ARGS)
 

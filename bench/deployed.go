@@ -12,7 +12,7 @@ import (
 
 // The rows of the Versus workload that have the shapes of a deployment.
 const (
-	steadyRow         = "publish-5000"
+	pacedRow          = "publish-5000"
 	publishersRow     = "publishers-1000"
 	groupsRow         = "groups-50"
 	widePartitionsRow = "partitions-1000"
@@ -41,7 +41,7 @@ func deployedRows() []*row {
 		java = []string{javaSystem, kafkaJavaSystem}
 	)
 	return asDeployed(1, []*row{
-		{name: steadyRow, title: "Publish 5,000/s", job: load.Job{Kind: load.Paced, Rate: 5000},
+		{name: pacedRow, title: "Publish 5,000/s", job: load.Job{Kind: load.Paced, Rate: 5000},
 			systems: append(slices.Clone(all), tlsSystem, kafkaTLSSystem)},
 		{name: publishersRow, title: "1,000 publishers", job: load.Job{Kind: load.Paced, Rate: 5000, Producers: 1000},
 			systems: append(slices.Clone(all), tlsSystem)},

@@ -13,11 +13,11 @@ import (
 
 func TestSoakDeployed_CountsOnlyTheTimedPart(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefVersus(t, steadyRow, groupsRow, steadyNeighborRow)
+	cfg := briefVersus(t, pacedRow, groupsRow, steadyNeighborRow)
 	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName, tlsSystem}, 0
 	var saved []int
 	cfg.Checkpoint = func(samples []Sample) { saved = append(saved, len(samples)) }
-	want := map[string]uint64{steadyRow: 100, groupsRow: 2 * 50, steadyNeighborRow: 10} // in 20 ms
+	want := map[string]uint64{pacedRow: 100, groupsRow: 2 * 50, steadyNeighborRow: 10} // in 20 ms
 	for _, s := range checkVersus(t, cfg) {
 		if s.Messages != want[s.Variant] || p50(&s) <= 0 || (s.Variant != steadyNeighborRow && cpu(&s) <= 0) {
 			t.Errorf("%s, %s: %d messages, want %d: %s", s.Variant, s.System, s.Messages, want[s.Variant], s.brief())
@@ -33,7 +33,7 @@ func TestSoakDeployed_CountsOnlyTheTimedPart(t *testing.T) {
 
 func TestArena_ReplacesABrokerThatDied(t *testing.T) {
 	cfg := briefVersus(t)
-	cfg.Versus.Rows, cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{steadyRow}, []string{mortardName}, 0
+	cfg.Versus.Rows, cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{pacedRow}, []string{mortardName}, 0
 	a := newTestArena(t, cfg)
 	healthy := cfg.steps()[0]
 	dying := cfg.steps()[0]

@@ -15,7 +15,7 @@ var htmlText string
 
 var htmlReport = template.Must(template.New("report").Parse(htmlText))
 
-// WriteHTML writes a report that needs nothing but itself. That of the Versus workload has its tables and two charts.
+// WriteHTML writes a report that needs nothing but itself. That of the Versus workload has its tables and charts.
 // Other workloads add throughput over time, where the CPU time went, and the course of long runs.
 func WriteHTML(w io.Writer, env *Environment, samples []Sample) error {
 	if !slices.ContainsFunc(samples, func(s Sample) bool { return s.Workload != Versus }) {

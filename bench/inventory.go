@@ -30,6 +30,9 @@ var rowInventory = []inventoryEntry{
 	{"cluster-1k-far", "cluster-1k with a proxy that adds at least 1 ms each way between nodes."},
 	{"delivery-* cluster-delivery-*", "A fixed rate, with a consumer group, on one node or three."},
 	{"tail-*", "The same in long turns, for the highest percentiles. ROWS=tail selects these."},
+	{"steady-deletion", "steady-4, while retention deletes 1 GiB of another topic."},
+	{"steady-expiring", "steady-1000 with a retention of 10 s, so that every partition starts and deletes segments."},
+	{"steady-*", "Two minutes of 1,000 messages/s over so many partitions, with the background work, on one node or three."},
 	{tmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
 	{preadRow, "delivery-1000 without io_uring."},
 	{"trace-*", "delivery-100000 beside an independent writer, with a line for each turn."},
@@ -101,6 +104,7 @@ func WriteInventory(w io.Writer) error {
 	b.WriteString("Rows, for ROWS= or --rows\n")
 	describe(&b, rowInventory, VersusRows())
 	b.WriteString("\nROWS=deployed selects\n" + nameLines(DeployedRows()))
+	b.WriteString("\nROWS=steady selects\n" + nameLines(SteadyRows()))
 	b.WriteString("\nROWS=links selects the rows that start with links-.\n")
 	b.WriteString("\nROWS=faults selects the rows that start with fault-. A * in a name matches any text.\n")
 	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))

@@ -34,7 +34,7 @@ func (c *CPUSplit) sum() float64 {
 
 // counted are the broker's own counters that are reported per message, by the name in the report.
 var counted = []struct{ name, metric string }{
-	{"rounds", "mortarmq_shard_rounds_total"},
+	{roundsName, "mortarmq_shard_rounds_total"},
 	{"commit syscalls", "mortarmq_commit_ring_syscalls_total"},
 	{"commit SQEs", "mortarmq_commit_ring_sqes_total"},
 	{"commit flushes", "mortarmq_commit_ring_flushes_total"},
@@ -51,6 +51,7 @@ var counted = []struct{ name, metric string }{
 }
 
 const (
+	roundsName        = "rounds"
 	allocationsName   = "allocations"
 	collectionsName   = "garbage collections"
 	sendfileBytesName = "sendfile bytes"

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -73,12 +74,13 @@ func pageSections(env *Environment, list []*group) []pageSection {
 	headlines, list := splitRows(list, HeadlineRows())
 	faults, list := splitFaults(list)
 	links, list := splitRows(list, LinkRows())
+	steady, list := splitRows(list, allSteadyRows())
 	tail, others := splitRows(list, TailRows())
 	return slices.Concat(tailSections(env, tail), faultSections(env, faults), linkSections(env, links),
-		headlineSections(env, headlines), shortRunSections(env, others))
+		headlineSections(env, headlines), steadySections(steadyLines(steady), env), shortRunSections(env, others))
 }
 
-// shortRunSections returns the sections that do not come from the long run, FaultRows, LinkRows or HeadlineRows.
+// shortRunSections returns the sections of the rows that belong to no suite with sections of its own.
 func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
 	add := func(name, text string) {
 		sections = append(sections, pageSection{name: name, text: text})
@@ -197,7 +199,8 @@ var (
 	versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
 )
 
-func machineSection(env *Environment) string {
+// machineSection describes a run, and further runs of the same commit on the same machine.
+func machineSection(env *Environment, further ...*Environment) string {
 	var b strings.Builder
 	fileSystem, _, _ := strings.Cut(env.FileSystem, " ")
 	if _, traits, ok := strings.Cut(env.FileSystem, "; "); ok {
@@ -205,16 +208,21 @@ func machineSection(env *Environment) string {
 	}
 	fmt.Fprintf(&b, "Commit `%s`, measured on %s: %d CPUs (%s), %.0f GiB of memory, %s, Linux %s, %s.\n", env.Commit,
 		env.Time.Format(time.DateOnly), env.CPUs, env.CPU, float64(env.MemoryMiB)/1024, fileSystem, env.Kernel, env.Go)
+	described, java, commands := slices.Clone(env.Peers), env.Java, []string{makeCommand(env)}
+	for _, other := range further {
+		described, java = append(described, other.Peers...), cmp.Or(java, other.Java)
+		commands = append(commands, makeCommand(other))
+	}
 	var peers []string
-	for _, p := range env.Peers {
+	for _, p := range described {
 		name, about, _ := strings.Cut(p, ": ")
 		program, _, _ := strings.Cut(strings.Replace(name, releaseName, mortardName, 1), "-")
 		if peer := strings.TrimSpace(program + " " + versionNumber.FindString(about)); !slices.Contains(peers, peer) {
 			peers = append(peers, peer)
 		}
 	}
-	if env.Java != "" {
-		peers = append(peers, "Java "+versionNumber.FindString(env.Java))
+	if java != "" {
+		peers = append(peers, "Java "+versionNumber.FindString(java))
 	}
 	if len(peers) > 0 {
 		fmt.Fprintf(&b, "Other software: %s.\n", strings.Join(peers, ", "))
@@ -222,10 +230,15 @@ func machineSection(env *Environment) string {
 	if env.repeated {
 		b.WriteString("This is the less favorable of two runs.\n")
 	}
+	fmt.Fprintf(&b, "\n```text\n%s\n```\n", strings.Join(commands, "\n"))
+	return b.String()
+}
+
+// makeCommand returns the command that repeats a run on any machine.
+func makeCommand(env *Environment) string {
 	command := "make bench"
 	if args := strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")); args != "" {
 		command += " ARGS='" + releasePath.ReplaceAllString(args, "${1}EARLIER_MORTARD") + "'"
 	}
-	fmt.Fprintf(&b, "\n```text\n%s\n```\n", command)
-	return b.String()
+	return command
 }

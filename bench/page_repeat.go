@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -17,15 +18,44 @@ type Results struct {
 	Samples []Sample
 }
 
-// UpdatePageFromTwoRuns is UpdatePage for two runs of the same rows. All figures come from the run that is less
-// favorable to MortarMQ, and a lead is stated only if both runs show it.
-func UpdatePageFromTwoRuns(path string, a, b Results) error {
+// UpdatePageFromRuns is UpdatePage for one run, for two runs of the same rows, or for any number of runs that have only
+// steady rows.
+func UpdatePageFromRuns(path string, runs ...Results) error {
+	hasOtherRows := func(r Results) bool {
+		return slices.ContainsFunc(r.Samples, func(s Sample) bool { return s.Steady == nil })
+	}
+	switch {
+	case len(runs) == 0:
+		return errors.New("no results were given")
+	case len(runs) == 1:
+		return UpdatePage(path, runs[0].Env, runs[0].Samples)
+	case !slices.ContainsFunc(runs, hasOtherRows):
+		return updateSteadyPage(path, runs)
+	case len(runs) == 2:
+		return UpdatePageFromTwoRuns(path, runs[0], runs[1])
+	default:
+		return fmt.Errorf("%d runs were given, and not all have only steady rows: pass one or two", len(runs))
+	}
+}
+
+// checkRunsOfOneCommit returns an error unless two results are from different runs of the same commit.
+func checkRunsOfOneCommit(a, b Results) error {
 	commit := func(r Results) string { return strings.TrimSuffix(r.Env.Commit, "-dirty") }
 	switch {
 	case a.Env.Time.Equal(b.Env.Time):
 		return errors.New("both results are from the same run")
 	case commit(a) != commit(b):
 		return fmt.Errorf("the runs measured different commits, %s and %s", a.Env.Commit, b.Env.Commit)
+	default:
+		return nil
+	}
+}
+
+// UpdatePageFromTwoRuns is UpdatePage for two runs of the same rows. All figures come from the run that is less
+// favorable to MortarMQ, and a lead is stated only if both runs show it.
+func UpdatePageFromTwoRuns(path string, a, b Results) error {
+	if err := checkRunsOfOneCommit(a, b); err != nil {
+		return err
 	}
 	first, second := groups(a.Samples), groups(b.Samples)
 	if err := cmp.Or(linkRepeats(first, second), linkRepeats(second, first)); err != nil {

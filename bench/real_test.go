@@ -15,7 +15,7 @@ func TestVersus_RealJavaBrokers(t *testing.T) {
 		t.Skip("starts Kafka and RocketMQ; MORTARMQ_PEER_TESTS=1 (make bench-peers-test) runs it")
 	}
 	cfg := briefVersus(t, smallRow, singleRow, deliveryRow(2000), largeBacklogRow, clusterRow, transactionsRow,
-		steadyRow, publishersRow, groupsRow, widePartitionsRow, steadyNeighborRow, lz4Row, zstdRow, steadyJavaRow)
+		pacedRow, publishersRow, groupsRow, widePartitionsRow, steadyNeighborRow, lz4Row, zstdRow, steadyJavaRow)
 	cfg.Versus.Systems, cfg.Versus.Required = VersusPeers(), VersusPeers()
 	checkVersus(t, cfg)
 }

@@ -49,6 +49,8 @@ type Sample struct {
 	Pauses *Pauses `json:",omitempty"`
 	// Trace is set in the turns of the traced row.
 	Trace *Trace `json:",omitempty"`
+	// Steady is set in the turns of the steady rows.
+	Steady *SteadyOutcome `json:",omitempty"`
 	// Fault is set in the turns of FaultRows.
 	Fault *FaultOutcome `json:",omitempty"`
 

@@ -1,10 +1,9 @@
 package bench
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -63,13 +62,11 @@ func (t *Trace) record(ctx context.Context, h *host, fn func() error) error {
 	if err != nil {
 		return err
 	}
-	writer, err := startProbe(ctx, writerKind+filepath.Join(h.dir, "writer"))
+	flushes, err := withWriter(ctx, h, fn)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(fn(), writer.stop(&t.Writer)); err != nil {
-		return err
-	}
+	t.Writer = slices.MaxFunc(flushes, func(a, b WriterFlush) int { return cmp.Compare(a.Took, b.Took) })
 	after, err := readJournals(h)
 	t.MeanFlushSeconds, t.LongestFlushAboveSeconds = after.flushes.since(before.flushes)
 	t.MeanPublishSeconds, t.LongestPublishAboveSeconds = after.publishes.since(before.publishes)

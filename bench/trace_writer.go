@@ -1,7 +1,9 @@
 package bench
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,7 +28,18 @@ type WriterFlush struct {
 	DeviceBytes int64
 }
 
-// runWriter is the probe that shares only the device with the broker. Its result is its longest WriterFlush.
+// withWriter runs fn beside the independent writer, and returns the writer's longest flush of each second.
+func withWriter(ctx context.Context, h *host, fn func() error) (flushes []WriterFlush, err error) {
+	writer, err := startProbe(ctx, writerKind+filepath.Join(h.dir, "writer"))
+	if err != nil {
+		return nil, err
+	}
+	err = errors.Join(fn(), writer.stop(&flushes))
+	return flushes, err
+}
+
+// runWriter is the probe that shares only the device with the broker. Its result is the longest WriterFlush of each
+// second.
 func runWriter(path string) error {
 	file, err := os.Create(path)
 	if err != nil {
@@ -39,14 +52,18 @@ func runWriter(path string) error {
 	}
 	ended := watchInput()
 	fmt.Println()
-	var longest WriterFlush
-	for longest.Took == 0 || !ended() {
+	var longest []WriterFlush
+	for began := time.Now(); len(longest) == 0 || !ended(); {
 		flush, err := timeFlush(file, device)
 		if err != nil {
 			return err
 		}
-		if flush.Took > longest.Took {
-			longest = flush
+		second := int(flush.Began.Sub(began) / time.Second)
+		for len(longest) <= second {
+			longest = append(longest, WriterFlush{})
+		}
+		if flush.Took > longest[second].Took {
+			longest[second] = flush
 		}
 		time.Sleep(writerSleep)
 	}

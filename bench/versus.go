@@ -30,10 +30,12 @@ type VersusConfig struct {
 	// In FaultRows, Kafka gets half.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
-	// and RocketMQ and remote clients get a quarter of either.
+	// and RocketMQ and remote clients get a quarter of either. In steady-deletion, retention deletes a third more.
 	BacklogBytes int64
 	// HeapMiB is the heap of each Java broker; 0 selects a twelfth of the memory, from 1 to 6 GiB.
 	HeapMiB int
+	// FlushProbe runs the independent writer during SteadyRows. Its flushes raise their latency.
+	FlushProbe bool
 
 	// shortened gives each row fewer and shorter turns.
 	shortened bool

@@ -123,6 +123,9 @@ func (c *Config) steps() (steps []step) {
 		}
 		if !planned {
 			t = turns{5, 2 * time.Second, r.systems}
+			if r.defaultSystems != nil {
+				t.entrants = r.defaultSystems
+			}
 			if r.job.Kind == load.Deliver && !r.deployed {
 				t.length = latencyTurn
 			}

@@ -36,16 +36,18 @@ func splitRows(list []*group, names []string) (selected, others []*group) {
 func versusReport(list []*group) *benchreport.Report {
 	faults, list := splitFaults(list)
 	tail, others := splitRows(list, TailRows())
-	lines := latencyLines(others)
+	steady, others := splitRows(others, allSteadyRows())
+	lines, steadyResults := latencyLines(others), steadyLines(steady)
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
 		otherTable(list), faultTable(faultLines(faults)), traceTable(list),
+		steadyTable(steadyResults), backgroundTable(steadyResults),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
 	}
 	tables = append(tables, linkTables(list)...)
-	return &benchreport.Report{Charts: benchreport.Charts(pointsOf(lines)),
+	return &benchreport.Report{Charts: append(benchreport.Charts(pointsOf(lines)), steadyCharts(steadyResults)...),
 		Tables: slices.DeleteFunc(tables, func(t benchreport.Table) bool { return len(t.Rows) == 0 })}
 }
 

@@ -19,6 +19,8 @@ type row struct {
 	trial trialFunc
 	// systems can run the row, and so can their counterparts in the base.
 	systems []string
+	// defaultSystems, if set, are those of systems that run unless others are named.
+	defaultSystems []string
 	// figures replace those that the job's kind implies.
 	figures []figure
 	// partitions is fewPartitions by default, and nodes 1.
@@ -42,6 +44,8 @@ type row struct {
 	fault *fault
 	// links is set in the rows of LinkRows.
 	links linkKind
+	// steady is set in the rows whose names start with steady-.
+	steady steadyKind
 }
 
 // Rows that other code refers to.
@@ -132,7 +136,7 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), []*row{
+	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), steadyRows(1), []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
@@ -145,7 +149,7 @@ func versusRows() []*row {
 		{name: clusterDeliveryRow, title: "1,000/s, 3 nodes", job: load.Job{Kind: load.Deliver, Rate: 1000}, nodes: 3,
 			systems: []string{mortardName, franzSystem}},
 	})
-	rows = slices.Concat(rows, tailRows(3), clusterNeighborRows(), deployedClusterRows(), []*row{
+	rows = slices.Concat(rows, tailRows(3), steadyRows(3), clusterNeighborRows(), deployedClusterRows(), []*row{
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
@@ -157,7 +161,7 @@ func versusRows() []*row {
 		if r.trial == nil {
 			r.trial = onNewTopic
 		}
-		r.systems = withBase(r.systems)
+		r.systems, r.defaultSystems = withBase(r.systems), withBase(r.defaultSystems)
 	}
 	return rows
 }

@@ -93,6 +93,9 @@ func (e *entrant) warmUp(ctx context.Context) error {
 	case e.row.tail:
 		limit *= 2
 	}
+	if warming.row.steady != "" { // each window creates a topic, so it must have few partitions
+		warming.row = &row{job: e.row.job, nodes: e.row.nodes}
+	}
 	if e.system.broker == kafkaSystem {
 		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
 		requests := *e

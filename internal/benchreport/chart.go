@@ -155,18 +155,17 @@ func (c *plot) svg() string {
 	b.begin(c.title, chartHeight)
 	b.text(plotLeft, 22, `font-size="15" font-weight="600"`, c.title+", in ms")
 	b.text((plotLeft+plotRight)/2, chartHeight-8, `text-anchor="middle"`, c.axis)
-	grid := func(opacity float64) string { return fmt.Sprintf(`stroke="%s" opacity="%g"`, inkColor, opacity) }
 	for decade := low; decade <= high; decade++ {
-		b.path(grid(0.4), plotLeft, y(decade), plotRight, y(decade))
-		b.text(plotLeft-8, y(decade)+4, `text-anchor="end"`, strconv.FormatFloat(math.Pow10(int(decade)), 'f', -1, 64))
+		b.path(gridStroke(0.4), plotLeft, y(decade), plotRight, y(decade))
+		b.text(plotLeft-8, y(decade)+4, `text-anchor="end"`, decadeLabel(decade))
 		for _, step := range []float64{2, 5} {
 			if v := decade + math.Log10(step); v < high {
-				b.path(grid(0.12), plotLeft, y(v), plotRight, y(v))
+				b.path(gridStroke(0.12), plotLeft, y(v), plotRight, y(v))
 			}
 		}
 	}
 	for _, t := range c.ticks {
-		b.path(grid(0.12), x(t.x), plotTop, x(t.x), plotBottom)
+		b.path(gridStroke(0.12), x(t.x), plotTop, x(t.x), plotBottom)
 		b.text(x(t.x), plotBottom+19, `text-anchor="middle"`, t.label)
 	}
 	for i, l := range c.lines {
@@ -188,6 +187,15 @@ func (c *plot) svg() string {
 		b.text(plotRight+50, row+4, `text-anchor="start"`, l.system+", "+l.until)
 	}
 	return b.String() + "</svg>\n"
+}
+
+func gridStroke(opacity float64) string {
+	return fmt.Sprintf(`stroke="%s" opacity="%g"`, inkColor, opacity)
+}
+
+// decadeLabel formats a power of ten without an exponent.
+func decadeLabel(decade float64) string {
+	return strconv.FormatFloat(math.Pow10(int(decade)), 'f', -1, 64)
 }
 
 // canvas collects the elements of an SVG image.

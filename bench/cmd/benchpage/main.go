@@ -1,5 +1,6 @@
 // Command benchpage fills the marked sections of Markdown pages, such as docs/perf.md, from the results of one or two
-// mortarbench runs, and writes their charts. Of two runs, it publishes the less favorable one.
+// mortarbench runs, and writes their charts. Of two runs, it publishes the less favorable one. The steady rows may
+// come from any number of runs, all of which it publishes.
 package main
 
 import (
@@ -12,11 +13,11 @@ import (
 
 func main() {
 	args, runs := os.Args[1:], 1
-	if len(args) > 1 && strings.HasSuffix(args[1], ".jsonl") {
-		runs = 2
+	for runs < len(args) && strings.HasSuffix(args[runs], ".jsonl") {
+		runs++
 	}
 	if len(args) <= runs {
-		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl [REPEAT/results.jsonl] PAGE...")
+		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl [OTHER/results.jsonl...] PAGE...")
 		os.Exit(2)
 	}
 	if err := run(args[:runs], args[runs:]); err != nil {
@@ -34,12 +35,7 @@ func run(files, pages []string) (err error) {
 		}
 	}
 	for _, page := range pages {
-		if len(runs) == 1 {
-			err = bench.UpdatePage(page, runs[0].Env, runs[0].Samples)
-		} else {
-			err = bench.UpdatePageFromTwoRuns(page, runs[0], runs[1])
-		}
-		if err != nil {
+		if err := bench.UpdatePageFromRuns(page, runs...); err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,7 @@ Examples:
   make bench BASE=main              against a commit or a mortard binary; about 6 minutes
   make bench PEERS=kafka            against Apache Kafka, which needs Java; about 10 minutes
   make bench ROWS=tail PEERS=kafka  the long run for tail latency; under 40 minutes
+  make bench ROWS=steady            4 to 10,000 partitions through the broker's background work; about 24 minutes
   make bench ROWS=headline PEERS=kafka
                                     the README's table; about 8 minutes
   make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 6 minutes
@@ -62,7 +63,7 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
 	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, faults, headline, "+
-		"links, tail, or some of "+bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
+		"links, steady, tail, or some of "+bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,
@@ -70,6 +71,8 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	fs.Int64Var(&cfg.Versus.BacklogBytes, "backlog-bytes", cfg.Versus.BacklogBytes, "payload of a backlog in versus")
 	fs.IntVar(&cfg.Versus.HeapMiB, "jvm-heap-mib", 0,
 		"heap of each Java broker (default: a twelfth of the memory, 1 to 6 GiB)")
+	fs.BoolVar(&cfg.Versus.FlushProbe, "flush-probe", false,
+		"in the steady rows, also plot the flushes of a separate process, which raise the latency")
 	set := fs.String("set", "", "additional mortard settings: key=value,key=value")
 	numbers(fs, "sizes", &cfg.Sizes, "value sizes of the publish runs in bytes")
 	numbers(fs, "other-sizes", &cfg.OtherSizes, "value sizes of the producers, publish-sync and end-to-end runs")

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -87,6 +88,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	for _, reason := range env.Skipped {
 		fmt.Fprintln(stderr, "not measured:", reason)
+	}
+	if expected := cfg.SteadyTime(); expected > 0 {
+		fmt.Fprintf(stderr, "the steady rows take about %.0f min\n", math.Ceil(expected.Minutes()))
 	}
 	return measure(ctx, cfg, env, stdout, stderr)
 }

@@ -108,6 +108,8 @@ func chooseRows(text string) (rows []string) {
 			rows = append(rows, bench.HeadlineRows()...)
 		case "links":
 			rows = append(rows, bench.LinkRows()...)
+		case "steady":
+			rows = append(rows, bench.SteadyRows()...)
 		case "tail":
 			rows = append(rows, bench.TailRows()...)
 		default:

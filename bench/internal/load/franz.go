@@ -24,6 +24,9 @@ const (
 	franzRetry = 20 * time.Millisecond
 )
 
+// partitionsPerRequest stays below the 10,000 metadata records that Kafka's controller writes for one request.
+const partitionsPerRequest = 5000
+
 // FranzOptions configure franz-go, a client of the Kafka protocol.
 type FranzOptions struct {
 	// Addr has one or more addresses, separated by commas.
@@ -57,13 +60,34 @@ func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 }
 
 func (f franz) Create(ctx context.Context, t Topic) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
 	c, err := f.dial()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	created := t
+	created.Partitions = min(t.Partitions, partitionsPerRequest)
+	if err := f.createTopic(ctx, c, created); err != nil {
+		return fmt.Errorf("create topic %s: %w", t.Name, err)
+	}
+	for created.Partitions < t.Partitions {
+		created.Partitions = min(t.Partitions, created.Partitions+partitionsPerRequest)
+		if err := growTopic(ctx, c, created); err != nil {
+			return fmt.Errorf("grow topic %s to %d partitions: %w", t.Name, created.Partitions, err)
+		}
+	}
+	for {
+		err := leadersReady(ctx, c, t)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		c.PurgeTopicsFromClient(t.Name)
+		// A request for many partitions takes CPU time from the broker that is creating them.
+		time.Sleep(franzRetry * time.Duration(1+t.Partitions/500))
+	}
+}
+
+func (f franz) createTopic(ctx context.Context, c *kgo.Client, t Topic) error {
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = t.Name, int32(t.Partitions), int16(f.Replicas)
 	if f.Assignment != nil {
@@ -76,23 +100,27 @@ func (f franz) Create(ctx context.Context, t Topic) error {
 	for name, value := range f.Configs {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
+	if t.Retention > 0 {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "retention.ms",
+			Value: new(fmt.Sprint(t.Retention.Milliseconds()))})
+	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, topic)
 	resp, err := req.RequestWith(ctx, c)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-	}
 	if err != nil {
-		return fmt.Errorf("create topic %s: %w", t.Name, err)
+		return err
 	}
-	for {
-		err := leadersReady(ctx, c, t)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		c.PurgeTopicsFromClient(t.Name)
-		time.Sleep(franzRetry)
+	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+}
+
+func growTopic(ctx context.Context, c *kgo.Client, t Topic) error {
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: t.Name, Count: int32(t.Partitions)}}
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return err
 	}
+	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 }
 
 // leadersReady asks each partition's leader for its offset.
@@ -147,6 +175,9 @@ func (f franz) producer(_ context.Context, job Job, n int, o *outcomes) (produce
 			func(string) func(*kgo.Record, int) int {
 				return func(_ *kgo.Record, partitions int) int { return n % partitions }
 			})))
+	}
+	if job.RoundRobin {
+		opts = append(opts, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	}
 	c, err := f.dial(opts...)
 	if err != nil {

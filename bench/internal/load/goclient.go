@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -61,8 +62,17 @@ func (g goClient) Create(ctx context.Context, t Topic) error {
 		return err
 	}
 	defer g.release(c)
-	_, err = c.Declare(ctx, t.Name, client.DeclareOptions{Partitions: uint16(t.Partitions)})
+	opts := client.DeclareOptions{Partitions: uint16(t.Partitions)}
+	if t.Retention > 0 {
+		opts.Settings = RetentionSettings(t.Retention)
+	}
+	_, err = c.Declare(ctx, t.Name, opts)
 	return err
+}
+
+// RetentionSettings returns a topic's settings with a retention, in the form that the Go client takes.
+func RetentionSettings(retention time.Duration) []byte {
+	return fmt.Appendf(nil, `{"retention_ms":%d}`, retention.Milliseconds())
 }
 
 func (g goClient) Delete(ctx context.Context, t Topic) error {
@@ -88,6 +98,13 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	}
 	if job.Producers > 1 {
 		opts.Route = func(_ []byte, partitions uint16) uint16 { return uint16(n % int(partitions)) }
+	}
+	if job.RoundRobin {
+		var last uint16
+		opts.Route = func(_ []byte, partitions uint16) uint16 {
+			last = (last + 1) % partitions
+			return last
+		}
 	}
 	p, err := c.NewProducer(ctx, job.Topic.Name, opts)
 	if err != nil {

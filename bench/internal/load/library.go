@@ -67,6 +67,17 @@ type adapter interface {
 // Library is a Client that uses a Go library in this process.
 type Library struct{ adapter }
 
+// Create implements Client.
+func (l Library) Create(ctx context.Context, t Topic) error {
+	limited, cancel := context.WithTimeout(ctx, t.createLimit())
+	defer cancel()
+	err := l.adapter.Create(limited, t)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return fmt.Errorf("%d partitions were not ready within %v: %w", t.Partitions, t.createLimit(), err)
+	}
+	return err
+}
+
 // Run implements Client.
 func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
 	ctx, cancel := Watch(ctx, progress)

@@ -36,6 +36,14 @@ const (
 type Topic struct {
 	Name       string
 	Partitions int
+	// Retention, if set, is the age at which messages are removed. Only a Library applies it.
+	Retention time.Duration
+}
+
+// createLimit is how long the creation of a topic may take: 3 minutes for 10,000 partitions.
+func (t Topic) createLimit() time.Duration {
+	const perPartition = 12 * time.Millisecond
+	return patience + time.Duration(t.Partitions)*perPartition
 }
 
 // Job is one measurement. Its Kind says which fields apply.
@@ -46,8 +54,10 @@ type Job struct {
 	// Size is the length of a value in bytes, at least 8. Keyed gives each message one of keyCount keys.
 	Size  int
 	Keyed bool
-	Rate  float64
-	Count uint64
+	// RoundRobin sends each message to the next partition. It needs a Library, a single producer and no keys.
+	RoundRobin bool
+	Rate       float64
+	Count      uint64
 	// LeadIn is load before Duration that is not timed.
 	LeadIn, Duration time.Duration
 	// Producers and Groups are 1 by default, and each has its own client. Each of several producers writes to one

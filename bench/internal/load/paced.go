@@ -92,11 +92,14 @@ func (l Library) paced(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	return res, nil
 }
 
-// prime waits for the producers' connections and the groups' assignments, and reaches every partition with keys.
+// prime waits for the producers' connections and the groups' assignments, and reaches every partition with keys
+// or by round robin.
 func (p *pacer) prime(ctx context.Context) error {
 	count := uint64(1)
 	if p.job.Keyed {
 		count = keyCount
+	} else if p.job.RoundRobin {
+		count = uint64(p.job.Topic.Partitions)
 	}
 	want := p.progress.Load() + count*uint64(len(p.crew)*p.job.groups())
 	if err := p.crew.each(connecting, func(s *Sender) error { return s.Run(count, nil) }); err != nil {
