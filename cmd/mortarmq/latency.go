@@ -28,6 +28,9 @@ The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers
 time and a frozen process. A node that is down or runs an older release is listed as missing. The exit code is 0
 whatever the cause. The text is for people; scripts use --json.
 
+With disk or follower, the report names the broker's own background work if the slow flushes coincide with it:
+writeback, a sweep, a checkpoint, the creation of segments or the removal of files.
+
 Whatever the cause, a wait names each group whose messages waited longer than --target, and what held them. Other
 waits name quotas, memory budgets and refused publishes, which can concern any topic. Up to 20 are listed.
 

@@ -3,7 +3,8 @@ package logevent
 // Events about latency.
 var (
 	SlowCommit = define("shard.slow_commit", "A publish or a journal flush took longer than slow_commit_ms. "+
-		"The record names the longest stage; mortarmq latency finds the cause. "+
+		"The record names the longest stage, and any background work that a slow flush met; "+
+		"mortarmq latency finds the cause. "+
 		"It is logged at most twice in 10 s, with the number suppressed.")
 	JournalStalling = define("journal.stalling", "A shard's journal writes stalled for 2% or more of the last 10 s. "+
 		"A cluster hides that from clients only while its other nodes are healthy. Check this node's disk. "+

@@ -112,6 +112,16 @@ func (d Distribution) Quantile(q float64) time.Duration {
 	return low
 }
 
+// CountAbove returns a lower bound of the number of events that took longer than limit.
+func (d Distribution) CountAbove(limit time.Duration) (n uint64) {
+	for i, c := range d.Counts[1:] {
+		if Bound(i) >= limit {
+			n += c
+		}
+	}
+	return n
+}
+
 // TimeAbove returns a lower bound of the total duration of the events that took longer than limit.
 func (d Distribution) TimeAbove(limit time.Duration) (total time.Duration) {
 	for i, c := range d.Counts[1:] {

@@ -29,6 +29,8 @@ type SlowCommit struct {
 	Took      time.Duration
 	// Stages has 0 for a stage that had not ended, or does not apply.
 	Stages [Stages]time.Duration
+	// Work is the background work that the flush met.
+	Work WorkSet
 }
 
 // Longest returns the longest stage. Only the part of StageQuorum after the local flush competes, because a
@@ -47,6 +49,7 @@ const slowBacklog = 64
 type Latency struct {
 	Topics TopicLatency
 
+	activity  WorkActivity
 	slowAfter time.Duration
 	slow      chan SlowCommit
 
@@ -65,13 +68,14 @@ func (l *Latency) SlowCommits() <-chan SlowCommit { return l.slow }
 // Shard returns the histograms of a shard, created on first use. A nil Latency returns new ones that nobody reads.
 func (l *Latency) Shard(id int) *ShardLatency {
 	if l == nil {
-		return &ShardLatency{Topics: new(TopicLatency)}
+		return &ShardLatency{Topics: new(TopicLatency), Activity: new(WorkActivity)}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for len(l.shards) <= id {
 		l.shards = append(l.shards, &ShardLatency{
 			Topics: &l.Topics, id: len(l.shards), slowAfter: l.slowAfter, slow: l.slow,
+			Activity: &l.activity, Work: BackgroundWork{activity: &l.activity},
 		})
 	}
 	return l.shards[id]
@@ -90,6 +94,7 @@ func (l *Latency) Shards() []*ShardLatency {
 // Totals are the histograms of a broker at one moment, summed over its shards.
 type Totals struct {
 	Publish, Delivery, Flush Distribution
+	SampledFlush             Distribution
 	Stages                   [Stages]Distribution
 	Backlogged               uint64
 }
@@ -100,6 +105,7 @@ func (l *Latency) Totals() (t Totals) {
 		t.Publish = t.Publish.Plus(s.Publish.Load())
 		t.Delivery = t.Delivery.Plus(s.Delivery.Load())
 		t.Flush = t.Flush.Plus(s.Flush.Load())
+		t.SampledFlush = t.SampledFlush.Plus(s.FlushSamples.All.Load())
 		for i := range t.Stages {
 			t.Stages[i] = t.Stages[i].Plus(s.Stages[i].Load())
 		}
@@ -119,8 +125,11 @@ type ShardLatency struct {
 	Slow [Stages]atomic.Uint64
 	// Backlogged counts the publish requests that several rounds left behind.
 	Backlogged atomic.Uint64
-	// Topics is the same for all shards.
-	Topics *TopicLatency
+	// FlushSamples leaves out the rounds that queued behind another one's write.
+	FlushSamples FlushSamples
+	// Topics and Activity are the same for all shards.
+	Topics   *TopicLatency
+	Activity *WorkActivity
 
 	id        int
 	slowAfter time.Duration
@@ -167,7 +176,7 @@ func (s *ShardLatency) Check(c *SlowCommit) {
 
 // CheckFlush reports the flush of a round that no publish waited for, if it is slow. It skips a round that queued
 // behind the last one reported, because a leader seals hundreds of them during a single stall.
-func (s *ShardLatency) CheckFlush(sealedAt, flushedAt time.Duration) {
+func (s *ShardLatency) CheckFlush(sealedAt, flushedAt time.Duration, met WorkSet) {
 	took := flushedAt - sealedAt
 	if took <= s.slowAfter {
 		return
@@ -177,7 +186,7 @@ func (s *ShardLatency) CheckFlush(sealedAt, flushedAt time.Duration) {
 		return
 	}
 	s.slowFlushEndedAt.Store(int64(flushedAt))
-	s.Check(&SlowCommit{Took: took, Stages: [Stages]time.Duration{StageFlush: took}})
+	s.Check(&SlowCommit{Took: took, Stages: [Stages]time.Duration{StageFlush: took}, Work: met})
 }
 
 // Follower returns the histogram of a follower's acknowledgement times, created on first use.

@@ -60,10 +60,10 @@ func TestLatency_CountsTheRoundsBehindAStallAsOneSlowFlush(t *testing.T) {
 	s := NewLatency(100 * ms).Shard(0)
 	// The third stall is on the clock of a new engine.
 	for _, began := range []time.Duration{time.Hour, time.Hour + time.Second, time.Second} {
-		s.CheckFlush(began-ms, began)
-		s.CheckFlush(began, began+500*ms)
+		s.CheckFlush(began-ms, began, 0)
+		s.CheckFlush(began, began+500*ms, 0)
 		for sealedAt := began + ms; sealedAt < began+500*ms; sealedAt += ms {
-			s.CheckFlush(sealedAt, began+502*ms)
+			s.CheckFlush(sealedAt, began+502*ms, 0)
 		}
 	}
 	if got := s.Slow[StageFlush].Load(); got != 3 {

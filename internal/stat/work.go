@@ -1,6 +1,7 @@
 package stat
 
 import (
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -35,11 +36,24 @@ func (s WorkSet) With(w Work) WorkSet { return s | 1<<w }
 // Has reports whether w is in the set.
 func (s WorkSet) Has(w Work) bool { return s&(1<<w) != 0 }
 
+// String returns the names of the kinds, separated by commas.
+func (s WorkSet) String() string {
+	var names []string
+	for _, w := range Works {
+		if s.Has(w) {
+			names = append(names, w.String())
+		}
+	}
+	return strings.Join(names, ",")
+}
+
 // BackgroundWork sums up the background work of one shard. Its store writes it, and any goroutine may read it.
 type BackgroundWork struct {
 	counts [WorkLimit]atomic.Uint64
 	times  [WorkLimit]atomic.Int64
 
+	// activity, if set, is told of every change of inFlight.
+	activity *WorkActivity
 	// inFlight has had operations at the disk since observedAt. Only the store uses them.
 	inFlight   WorkSet
 	observedAt time.Duration
@@ -55,6 +69,9 @@ func (b *BackgroundWork) Observe(now time.Duration, inFlight WorkSet) {
 		if b.inFlight.Has(w) && now > b.observedAt {
 			b.times[w].Add(int64(now - b.observedAt))
 		}
+	}
+	if b.activity != nil && inFlight != b.inFlight {
+		b.activity.update(now, b.inFlight, inFlight)
 	}
 	b.inFlight, b.observedAt = inFlight, now
 }

@@ -1,17 +1,21 @@
 package latency
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/cluster"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -80,6 +84,51 @@ func TestSoakCause_AThrottledDisk(t *testing.T) {
 	f, throttle := startWithThrottledDisk(t, 1)
 	publishSteadily(t, f)
 	throttle()
+	wantCause(t, f, "disk", "Node 0 has a slow disk")
+}
+
+// The journal alone stays far below the limit, but each piece of writeback exceeds it for a while.
+func TestSoakCause_WritebackOnADiskWithLittleThroughput(t *testing.T) {
+	testsize.Soak(t)
+	disk := sickdisk.NewThrottled(t, "ext4")
+	f := site.Prepare(t, site.Options{Nodes: 1, Config: site.Config{"slow_commit_ms": 20}})
+	f.Nodes[0].DataDir = filepath.Join(disk.Dir(), "data")
+	f.Start()
+	t.Cleanup(disk.Lift)
+	publish(t, site.Dial(t, f.Addrs()), "orders", 3000, 10*time.Millisecond)
+	disk.Add(f.Node(0).PID())
+	disk.LimitBytes(1500 << 10)
+	await.Until(t, "a slow commit names the work", func() error {
+		if !strings.Contains(f.Broker().Log(), " work=writeback") {
+			return errors.New("the log has no such record")
+		}
+		return nil
+	})
+	wantCause(t, f, "disk", "met writeback to segments")
+}
+
+// Each stall also holds up the writeback that begins during it, which must not get the blame.
+func TestSoakCause_AStallingDiskAmidBackgroundWork(t *testing.T) {
+	testsize.Soak(t)
+	disk := sickdisk.Mount(t, 1<<30)
+	f := site.Prepare(t, site.Options{Nodes: 1})
+	harness.Check(t, os.Symlink(disk.Dir(), f.Nodes[0].DataDir))
+	c := site.Dial(t, f.Start().Addrs())
+	for i := range 4 {
+		publish(t, c, fmt.Sprint("topic-", i), 4000, 4*time.Millisecond)
+	}
+	var stalling sync.WaitGroup
+	t.Cleanup(stalling.Wait)
+	stalling.Go(func() {
+		for ctxtime.Sleep(t.Context(), 280*time.Millisecond) == nil {
+			hangErr := disk.Hang()
+			time.Sleep(150 * time.Millisecond)
+			if err := errors.Join(hangErr, disk.Heal()); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
 	wantCause(t, f, "disk", "Node 0 has a slow disk")
 }
 

@@ -38,11 +38,14 @@ type finding struct {
 	cause           Cause
 	nodeID          *int
 	summary, remedy string
+	// work is the kind of background work that is to blame, if any.
+	work string
 }
 
 // findingAt returns a finding whose summary begins with the name of a node.
 func findingAt(cause Cause, nodeID int, remedy, format string, args ...any) *finding {
-	return &finding{cause, &nodeID, fmt.Sprintf("Node %d %s.", nodeID, fmt.Sprintf(format, args...)), remedy}
+	summary := fmt.Sprintf("Node %d %s.", nodeID, fmt.Sprintf(format, args...))
+	return &finding{cause: cause, nodeID: &nodeID, summary: summary, remedy: remedy}
 }
 
 // evidence is what the nodes have measured.
@@ -249,6 +252,9 @@ func (e *evidence) examineFollower(f *followerInterval) *finding {
 		return findingAt(CauseFollower, f.nodeID, s.remedy, "%s. It %s", late, s.phrase)
 	}
 	if longest := own.flush.Quantile(1); longest >= f.acks.Quantile(1)/2 || own.flush.Quantile(0.5) > e.target {
+		if w := own.work.culprit(e.target, f.acks.Quantile(0.99)); w != nil {
+			return w.finding(CauseFollower, f.nodeID, late+". It ")
+		}
 		return findingAt(CauseFollower, f.nodeID, diskRemedy, "%s. Its flushes took up to %s", late, text(longest))
 	}
 	return findingAt(CauseFollower, f.nodeID, "Check whether its process or host pauses, and the link's bandwidth.",
@@ -269,6 +275,9 @@ func (e *evidence) findSlowDisk() *finding {
 }
 
 func slowDisk(v *interval) *finding {
+	if w := v.work.culprit(v.target, v.publish.Quantile(0.99)); w != nil {
+		return w.finding(CauseDisk, v.nodeID, "")
+	}
 	return findingAt(CauseDisk, v.nodeID, diskRemedy, "has a slow disk: its flushes took up to %s, with a median of %s",
 		text(v.flush.Quantile(1)), text(v.flush.Quantile(0.5)))
 }

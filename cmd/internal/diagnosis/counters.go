@@ -32,7 +32,8 @@ type LatencyCounters struct {
 
 	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard. 0.7.0 does not report them"`
 
-	BackgroundWork []WorkCounters `json:"background_work,omitempty" doc:"By kind. 0.8.0 does not report it"`
+	BackgroundWork []WorkCounters     `json:"background_work,omitempty" doc:"By kind. 0.8.0 does not report it"`
+	SampledFlush   *stat.Distribution `json:"sampled_flush,omitempty" doc:"The flushes that background_work covers"`
 
 	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see. 0.7.0 does not report them"`
 
@@ -84,6 +85,7 @@ type interval struct {
 	backlogShare float64
 	writeHangs   bool
 	stalls       stallIntervals
+	work         workIntervals
 	cpu          CPUUse
 	followers    []followerInterval
 	topics       []TopicCounters
@@ -114,6 +116,7 @@ func intervalOf(o *Observation, target time.Duration) *interval {
 	v.cpu = after.CPU.Since(before.CPU, v.duration)
 	v.addWaits(before.Waits, after.Waits)
 	v.stalls = stallsBetween(before.DiskStalls, after.DiskStalls, v.duration)
+	v.work = workBetween(before, after)
 	for i := range v.stages {
 		v.stages[i] = since(after.Stages[i], before.Stages[i])
 	}

@@ -48,6 +48,7 @@ type LatencyReport struct {
 	NodeID  *int   `json:"node_id,omitempty" doc:"The node that has the problem"`
 	Summary string `json:"summary" doc:"What was found, for people"`
 	Remedy  string `json:"remedy,omitempty" doc:"What to do about it, for people"`
+	Work    string `json:"work,omitempty" doc:"With disk or follower: the background work that slows the flushes"`
 
 	Warnings []LatencyWarning `json:"warnings,omitempty" doc:"Problems that need attention, whatever the cause is"`
 
@@ -91,6 +92,8 @@ type NodeLatency struct {
 	Flush  Percentiles `json:"flush" doc:"The writes of rounds to its disk"`
 
 	DiskStalls []ShardDiskStalls `json:"disk_stalls,omitempty" doc:"For each shard; absent if the node runs 0.7.0"`
+
+	BackgroundWork []NodeWork `json:"background_work,omitempty" doc:"By kind; absent if the node runs 0.8.0 or older"`
 
 	Ack         *Percentiles `json:"ack,omitempty" doc:"For a follower: the leader's wait for its acknowledgements"`
 	RoundTripMs float64      `json:"round_trip_ms,omitempty" doc:"For a follower: the leader's latest round trip to it"`
@@ -149,6 +152,7 @@ func Diagnose(topic string, duration, target time.Duration, nodes []Observation)
 	r.Waits, r.WaitsComplete = all[:min(len(all), maxWaits)], len(all) <= maxWaits && e.waitsAreComplete()
 	f := e.conclude()
 	r.Cause, r.NodeID, r.Summary, r.Remedy = f.cause, f.nodeID, f.summary, f.remedy
+	r.Work = f.work
 	r.Warnings = e.warnOfDiskStalls()
 	return r
 }
@@ -174,7 +178,7 @@ func nodeLatencyOf(v, leader *interval) NodeLatency {
 		NodeID: v.nodeID, Leader: v.leads, Flush: percentilesOf(v.flush),
 		CPUUsedPercent: percent(v.cpu.UsedShare), CPUWaitPercent: percent(v.cpu.WaitShare),
 		CPUThrottledPercent: percent(v.cpu.ThrottledShare), CPUStealPercent: percent(v.cpu.StealShare),
-		PausedMs: milliseconds(v.paused), DiskStalls: v.stalls.report(),
+		PausedMs: milliseconds(v.paused), DiskStalls: v.stalls.report(), BackgroundWork: v.work.report(v.target),
 	}
 	if leader == nil {
 		return n

@@ -14,6 +14,8 @@ const (
 	backlogRounds = 4
 	// maxSparePublishLists bounds the emptied lists that a publishTimer keeps for later rounds.
 	maxSparePublishLists = 8
+	// maxWorkWindow bounds how long after a seal background work may begin and still count as met by the flush.
+	maxWorkWindow = 2 * time.Millisecond
 )
 
 // publishGroup stands for consecutive publishes to one topic that were read at the same time. They all take equally
@@ -37,6 +39,13 @@ type roundTimes struct {
 	publishCount                  uint32 // number of waiting publishes when the round was sealed
 	sealedAt                      time.Duration
 	flushDuration                 time.Duration // from seal to flush, or 0 until the flush
+
+	// workAtSeal is the state of background work at the seal, and workMet the work that the flush met.
+	workAtSeal stat.WorkMark
+	workMet    stat.WorkSet
+	// sampled is set for the first round that is sealed after a flush. A stall then counts once, and not for each round
+	// that queues behind it.
+	sampled bool
 }
 
 func (r *roundTimes) waitingCount() uint32 { return r.awaitingFlush.count + r.awaitingCommit.count }
@@ -55,7 +64,8 @@ type publishTimer struct {
 	durable       []durablePublishes
 	spareLists    [][]publishGroup
 	// recentSeals has the times at which the latest rounds were sealed, oldest first.
-	recentSeals [backlogRounds]time.Duration
+	recentSeals       [backlogRounds]time.Duration
+	lastFlushDuration time.Duration
 }
 
 // durablePublishes are publishes of one round that reached their requested durability at durableAt.
@@ -64,6 +74,7 @@ type durablePublishes struct {
 	sealedAt, durableAt time.Duration
 	// flush and quorum are the durations of those stages, or 0 if the publishes did not wait for them.
 	flush, quorum time.Duration
+	workMet       stat.WorkSet
 }
 
 func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publishTimer {
@@ -95,7 +106,8 @@ func (t *publishTimer) onAppended(r *roundTimes, topic uint16, readAt time.Durat
 // onSealed records that the gathering round was submitted to the disk, and returns its updated times.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
 	r.sealedAt, r.publishCount = t.now(), r.waitingCount()
-	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
+	r.sampled = t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
+	r.workAtSeal = t.stats.Activity.Mark()
 	t.countBacklogged(r.awaitingFlush.groups)
 	t.countBacklogged(r.awaitingCommit.groups)
 	copy(t.recentSeals[:], t.recentSeals[1:])
@@ -122,9 +134,20 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 	t.stats.Flushing.Store(0)
 	t.stats.Flush.Add(r.flushDuration, 1)
 	t.stats.Stages[stat.StageFlush].Add(r.flushDuration, r.publishCount)
+	t.noteWorkMet(r)
 	// If no publish waits for the round, onResponded will not see it, so a slow flush is reported here.
 	if r.waitingCount() == 0 {
-		t.stats.CheckFlush(r.sealedAt, now)
+		t.stats.CheckFlush(r.sealedAt, now, r.workMet)
+	}
+}
+
+// noteWorkMet finds the background work that r's flush met. Work counts only if it began before a flush of the usual
+// length would have ended. Otherwise a stall would meet every kind just by being long, whatever its cause.
+func (t *publishTimer) noteWorkMet(r *roundTimes) {
+	r.workMet = t.stats.Activity.Since(r.workAtSeal, r.sealedAt+min(t.lastFlushDuration, maxWorkWindow))
+	t.lastFlushDuration = r.flushDuration
+	if r.sampled {
+		t.stats.FlushSamples.Add(r.flushDuration, r.workMet)
 	}
 }
 
@@ -151,6 +174,7 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quor
 	}
 	t.durable = append(t.durable, durablePublishes{
 		waitingPublishes: *w, sealedAt: r.sealedAt, durableAt: now, flush: r.flushDuration, quorum: quorum,
+		workMet: r.workMet,
 	})
 	*w = waitingPublishes{}
 }
@@ -186,7 +210,7 @@ func (t *publishTimer) record(d *durablePublishes, now time.Duration) {
 	t.stats.Check(&stat.SlowCommit{Publishes: d.count, Took: now - oldestReadAt, Stages: [stat.Stages]time.Duration{
 		stat.StageQueue: d.sealedAt - oldestReadAt, stat.StageFlush: d.flush, stat.StageQuorum: d.quorum,
 		stat.StageResponse: now - d.durableAt,
-	}})
+	}, Work: d.workMet})
 }
 
 // ackTimer records how long one follower takes to acknowledge rounds.

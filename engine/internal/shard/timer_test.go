@@ -2,6 +2,7 @@ package shard
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -115,5 +116,52 @@ func TestAckTimer_SeesEveryRoundOfAStall(t *testing.T) {
 	}
 	if d := timer.ackLatencies.Load(); d.Count() != 300 || d.Quantile(0.5).Round(50*time.Millisecond) != 150*time.Millisecond {
 		t.Errorf("%d rounds with a median of %v, want 300 with about 150ms", d.Count(), d.Quantile(0.5))
+	}
+}
+
+// In a script, S seals and F flushes the oldest round. ( and ) enclose a sweep's operation on this shard, and [ begins
+// one on another shard. A dot is half of the last flush's duration, and a dash one second.
+func TestPublishTimer_FindsTheWorkThatAFlushMet(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		script       string
+		sampled, met uint64
+		logged       string
+	}{
+		"in flight at the seal":            {"(S-)F", 1, 1, "sweep"},
+		"begun just after the seal":        {"S.(-)F", 1, 1, "sweep"},
+		"begun during a stall":             {"S...(-F", 1, 0, ""},
+		"ended before the seal":            {"()S-F", 1, 0, ""},
+		"on another shard":                 {"[S-F", 1, 1, "sweep"},
+		"ended on only one shard":          {"([)S-F", 1, 1, "sweep"},
+		"after many operations":            {strings.Repeat("()", 200) + "S-F", 1, 0, ""},
+		"rounds that queue behind a stall": {"S...(S.S-FFF", 1, 0, ""},
+		"a long flush lengthens no window": {"S-FS-(-F", 2, 0, ""},
+	} {
+		const usual = 400 * time.Microsecond
+		now, l := time.Hour, stat.NewLatency(time.Second/2)
+		stats, sweep := l.Shard(0), stat.WorkSet(0).With(stat.WorkSweep)
+		timer := newPublishTimer(func() time.Duration { return now }, stats)
+		timer.lastFlushDuration = usual
+		var rounds []roundTimes
+		steps := map[rune]func(){
+			'S': func() { rounds = append(rounds, timer.onSealed(roundTimes{})) },
+			'F': func() {
+				timer.onFlushed(&rounds[0])
+				rounds = rounds[1:]
+			},
+			'(': func() { stats.Work.Observe(now, sweep) },
+			')': func() { stats.Work.Observe(now, 0) },
+			'[': func() { l.Shard(1).Work.Observe(now, sweep) },
+			'.': func() { now += usual / 2 },
+			'-': func() { now += time.Second },
+		}
+		for _, step := range c.script {
+			steps[step]()
+		}
+		sampled, met := stats.FlushSamples.All.Load().Count(), stats.FlushSamples.During[stat.WorkSweep].Load().Count()
+		if logged := (<-l.SlowCommits()).Work.String(); sampled != c.sampled || met != c.met || logged != c.logged {
+			t.Errorf("%s: %d of %d flushes met a sweep, and the log has %q; want %+v", name, met, sampled, logged, c)
+		}
 	}
 }

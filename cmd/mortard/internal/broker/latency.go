@@ -37,6 +37,7 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 		})
 	}
 	c.BackgroundWork = workCounters(s.diagnostics.latency.Shards())
+	c.SampledFlush = new(totals.SampledFlush)
 	if b := s.currentBackend(); b != nil {
 		v := b.View()
 		c.Leads, c.Epoch = v.Writable, v.Epoch
@@ -54,6 +55,7 @@ func workCounters(shards []*stat.ShardLatency) (list []diagnosis.WorkCounters) {
 			count, atDisk := shard.Work.Load(work)
 			c.Count += count
 			c.AtDiskUs += atDisk.Microseconds()
+			c.Flush = c.Flush.Plus(shard.FlushSamples.During[work].Load())
 		}
 		list = append(list, c)
 	}

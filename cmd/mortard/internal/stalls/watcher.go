@@ -117,6 +117,9 @@ func (w *Watcher) report(c stat.SlowCommit) {
 			attrs = append(attrs, stage.String(), d.Round(time.Microsecond))
 		}
 	}
+	if c.Work != 0 && c.Longest() == stat.StageFlush {
+		attrs = append(attrs, "work", c.Work.String())
+	}
 	// A lack of CPU time lengthens whichever stage it hits, so the stage alone would mislead.
 	before := w.cpu[0]
 	use := w.CPU().Since(before.CPUCounters, time.Since(before.at))

@@ -73,6 +73,22 @@ func TestWatcher_AHiddenStallDoesNotSuppressASlowPublish(t *testing.T) {
 	}
 }
 
+func TestWatcher_NamesTheWorkThatASlowFlushMet(t *testing.T) {
+	work := stat.WorkSet(0).With(stat.WorkSweep).With(stat.WorkRemoval)
+	records, _ := watch(t, func(s *stat.ShardLatency) {
+		for _, stage := range []stat.Stage{stat.StageFlush, stat.StageQueue} {
+			c := stat.SlowCommit{Took: time.Second, Work: work}
+			c.Stages[stage] = time.Second
+			s.Check(&c)
+			time.Sleep(logEvery + time.Second)
+		}
+	})
+	if len(records) != 2 || !strings.Contains(records[0], " work=sweep,removal ") ||
+		strings.Contains(records[1], "work=") {
+		t.Errorf("records:\n%s", strings.Join(records, "\n"))
+	}
+}
+
 func TestWatcher_TracesAHungWriteOnce(t *testing.T) {
 	_, traced := watch(t, func(s *stat.ShardLatency) {
 		time.Sleep(4500 * time.Millisecond)

@@ -17,6 +17,7 @@ var latencyTypes = map[string]goType{
 	"diagnosis.ShardDiskStalls":   {about: "A shard's stalled journal writes in the interval"},
 	"diagnosis.DiskStallCounters": {about: "A shard's stalled journal writes, including one in progress"},
 
+	"diagnosis.NodeWork":     {about: "One kind of background work in the interval"},
 	"diagnosis.WorkCounters": {about: "One kind of background work since the process started"},
 
 	"diagnosis.LatencyCounters":  {"A node's counts and times since it started", fields{"started_at": timestamp}},
