@@ -107,7 +107,7 @@ func (w *steppedBroker) runUntil(most time.Duration, ok func() bool) bool {
 // drainPushed takes what the broker sends by itself; notices are confirmed.
 func (w *steppedBroker) drainPushed() {
 	for {
-		op, payload, n, err := protocol.ParseFrame(w.c.pushed)
+		op, payload, n, err := protocol.ParseFrameV2(w.c.pushed)
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -123,6 +123,17 @@ func (w *steppedBroker) drainPushed() {
 				w.t.Fatal(err)
 			}
 			w.msgs = append(w.msgs, m)
+		case protocol.OpMsgBatch:
+			var b protocol.MsgBatch
+			if err := b.Decode(frame); err != nil {
+				w.t.Fatal(err)
+			}
+			for i := range uint64(b.Count) {
+				w.msgs = append(w.msgs, protocol.Msg{
+					SubscriptionID: b.SubscriptionID, TopicID: uint16(b.TopicID), Partition: b.Partition,
+					Sequence: b.Sequence + i, DeliveryID: b.DeliveryID + i, OwnershipEpoch: b.OwnershipEpoch,
+				})
+			}
 		case protocol.OpNotice:
 			m, confirm := confirmation(w.t, frame)
 			w.sub.AssignmentEpoch = max(w.sub.AssignmentEpoch, m.AssignmentEpoch)
@@ -173,8 +184,14 @@ func (w *steppedBroker) topic(name string, partitions uint16) uint16 {
 // join becomes a member of a group, on a connection of its own.
 func (w *steppedBroker) join(group string, topic uint16) {
 	w.t.Helper()
+	w.joinWith(protocol.Sub{Group: []byte(group), TopicID: topic, Flags: protocol.SubFlagStream})
+}
+
+func (w *steppedBroker) joinWith(sub protocol.Sub) {
+	w.t.Helper()
+	sub.Partition = protocol.AnyPartition
 	w.c, w.msgs, w.sub = newTestClient(), nil, protocol.SubResult{}
-	b, err := w.call(protocol.OpSub, (&protocol.Sub{Group: []byte(group), TopicID: topic, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}).AppendFrame(nil))
+	b, err := w.call(protocol.OpSub, sub.AppendFrame(nil))
 	if err == nil {
 		err = w.sub.Decode(b)
 	}

@@ -64,7 +64,14 @@ func (n *Node) Close(ctx context.Context) error {
 // advanceShutdown advances a hand-over or a close. The node resigns once its accepted requests have committed, or at
 // the deadline.
 func (n *Node) advanceShutdown() {
-	if !n.shutdown.hasBegun() || !n.shutdown.shouldResign(n.now(), n.servingEngine.Load()) {
+	if !n.shutdown.hasBegun() {
+		return
+	}
+	serving := n.servingEngine.Load()
+	if serving != nil {
+		serving.shards.FlushHeldRecords()
+	}
+	if !n.shutdown.shouldResign(n.now(), serving) {
 		return
 	}
 	n.stateMachine.Resign(n.now())

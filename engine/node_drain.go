@@ -22,6 +22,7 @@ func startDrain(n *Node, successor replica.NodeID) *engineDrain {
 	// disconnect, which ends their leases.
 	d := &engineDrain{engine: e, leaseSaveResult: e.coord.SaveLeases()}
 	n.servingEngine.Store(nil)
+	e.shards.FlushHeldRecords()
 	return d
 }
 

@@ -82,6 +82,14 @@ func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))
 }
 
+// AwaitsFinishedMessages reports whether the commit of an ACK or a skip may let c deliver more. Unlike Book.Deferrable,
+// it also covers the events that are in a record already.
+func AwaitsFinishedMessages(c *Cursor) bool {
+	w := &c.openSet
+	return w.countByState[acking]+w.countByState[dropping] > 0 &&
+		(w.opts.Ordered || c.openLimitHit || c.Behind() > 0 || len(c.retries.suspectOrSetAsideHeap) > 0)
+}
+
 func (q *eventQueue) addDeliver(seq Sequence, delivery DeliveryID, owner Owner) {
 	if n := len(q.deliveredRanges); n > 0 {
 		d := &q.deliveredRanges[n-1]

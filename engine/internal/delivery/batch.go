@@ -158,9 +158,6 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt,
 		OwnershipEpoch: rd.ownershipEpoch,
 	}
-	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.PushesWithoutPull && con.workQueue == nil {
-		con.deliveryCadence.noteDelivery(d.monotonicNow)
-	}
 	d.frameHeader = m.AppendHeader(d.frameHeader[:0], length)
 	return d.frameHeader
 }
@@ -193,7 +190,7 @@ func (d *Loop) onAckRanges(r *Request) {
 		}
 	}
 	if settling > 0 {
-		a.proposeBy = rd.loop.ledger.ackDelay.addAcksAndGetDeadline(con, r.Client, settling, &d.turnTime)
+		rd.loop.ledger.wait.ackedCount += settling
 		rd.loop.ledger.respondAfterCommit(a)
 	} else {
 		d.respondNow(&a, 0, "")

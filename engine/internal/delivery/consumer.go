@@ -24,8 +24,8 @@ type consumer struct {
 	isProxy           bool // a copy of sub.IsProxy that any loop may read without holding mu
 	// heldLeaseCount counts the consumer's leases. A lease that has ended is still counted until its loop calls
 	// subtractEndedLeases.
-	heldLeaseCount  atomic.Int32
-	deliveryCadence deliveryCadence
+	heldLeaseCount atomic.Int32
+	responseOrder  responseOrder
 	// suspectScheduler decides when suspect messages are sent. The members of a work queue share one scheduler, and any
 	// other consumer has its own.
 	suspectScheduler *suspectScheduler

@@ -496,7 +496,7 @@ func TestDelivery_ExpiredLeaseRedeliversOnceTheFailureIsCommitted(t *testing.T) 
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	ms := cl.want(2)
-	r.advanceTime(deliveryLedgerRecordDelay)
+	r.advanceTime(maxLedgerWait)
 	r.commit()
 	r.advanceTime(9 * time.Second)
 	cl.wantResponse(cl.ack(&ms[1], protocol.AckFlagProgress), nil) // at once
@@ -553,7 +553,7 @@ func TestDelivery_CumulativeAckIsRecordedAsOneRange(t *testing.T) {
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(200)...)
 	ms := cl.want(200)
-	r.advanceTime(deliveryLedgerRecordDelay)
+	r.advanceTime(maxLedgerWait)
 	r.commit()
 	req := cl.ack(&ms[199], protocol.AckFlagCumulative)
 	r.turn()
@@ -587,7 +587,7 @@ func TestDelivery_DeliveriesWaitToShareALedgerRecord(t *testing.T) {
 
 	r.publish(0, values(1)...)
 	cl.want(1)
-	r.advanceTime(deliveryLedgerRecordDelay)
+	r.advanceTime(maxLedgerWait)
 	if n := len(r.journal.proposals); n != 1 {
 		t.Fatalf("%d records are proposed when the delivery is old enough", n)
 	}

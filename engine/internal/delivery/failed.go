@@ -18,10 +18,12 @@ func (s *Service) OnJournalsFailed(code protocol.ErrorCode, text string) {
 	for _, d := range s.loops {
 		l := d.ledger
 		// A retry time that never comes keeps any further record from being proposed.
-		l.awaitsRetry, l.retryAt, l.postponedUntil = true, math.MaxInt64, 0
+		l.awaitsRetry, l.retryAt = true, math.MaxInt64
 		for l.proposedRecords.Len() > 0 {
 			l.proposedRecords.Pop()
 		}
+		l.promptRecordCount = 0
+		l.wait.forgetCommitted(0)
 	}
 }
 
@@ -52,7 +54,7 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 		a := l.pendingResponses.Pop()
 		d.respondNow(&a, code, text)
 	}
-	l.unproposedResponseCount = 0
+	l.unproposedResponseCount, l.newResponseCount = 0, 0
 	d.tableWriter.notifyStalled(code, text)
 	d.nativeTxnManager.RefuseQueued(code, text)
 	d.jobs.RefuseQueued(code, text)

@@ -68,7 +68,7 @@ func (r *rig) readToEnd(c *fakeClient, gap wal.Sequence) (cost readCost) {
 			}
 			c.ack(&m, 0)
 		}
-		r.advanceTime(deliveryLedgerRecordDelay)
+		r.advanceTime(maxLedgerWait)
 		r.commit()
 	}
 	for _, rec := range r.journal.committed[records:] {

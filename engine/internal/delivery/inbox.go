@@ -35,6 +35,7 @@ const (
 	evInterruptPulls
 	evServeConsumer
 	evDeadLetterStored
+	evEndLedgerWait
 	evRunFunc
 )
 
@@ -161,6 +162,8 @@ func (d *Loop) drainInbox() {
 			d.sendQueue.Push(ev.con.topic, ev.con)
 		case evDeadLetterStored:
 			d.deadLetterWriter.OnCommitted(ev.deadLetterKey)
+		case evEndLedgerWait:
+			d.ledger.endWait()
 		case evRunFunc:
 			ev.funcToRun()
 		}
@@ -174,6 +177,9 @@ func (d *Loop) applyRound(r *wal.Round) {
 	case st.IsFollower:
 		d.applyFollowerRound(r)
 	default:
+		if slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Messages }) {
+			d.ledger.wait.onPublishCommitted(d.leaseNow)
+		}
 		d.applyLedgerEntries(r)
 		d.addTail(r)
 	}

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"cmp"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -18,15 +17,15 @@ import (
 
 const (
 	// maxLedgerRecordsInFlight is how many ledger records of a journal may be proposed and not committed. Events that
-	// occur meanwhile accumulate for the next record, so records grow with the load.
+	// occur meanwhile accumulate for the next record, so records grow with the load. See mayPropose for exceptions.
 	maxLedgerRecordsInFlight = 2
+	// maxHeldLedgerRecords is how many records may wait for a publish that is not imminent.
+	maxHeldLedgerRecords = 1024
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
 	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
-	// their own only after deliveryLedgerRecordDelay, or once maxUnrecordedDeliveryRanges ranges of consecutive
-	// sequences have accumulated. No client waits for that record, and an extra round would delay the publishes and
-	// ACKs that follow.
-	deliveryLedgerRecordDelay   = 20 * time.Millisecond
+	// their own only after maxLedgerWait, or once maxUnrecordedDeliveryRanges ranges of consecutive sequences have
+	// accumulated.
 	maxUnrecordedDeliveryRanges = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
@@ -59,18 +58,17 @@ type ledgerLog struct {
 	lastProposalID  uint64
 	// ignoresInFlightLimit lifts maxLedgerRecordsInFlight during Service.SaveLeasesAtFence.
 	ignoresInFlightLimit bool
-	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
-	postponedUntil time.Duration
-	ackDelay       ackDelay
-	// clientAwaitsResponse is set if a client may be blocked on the response to a queued event. lastRecordDeferrable is
-	// set if the journal may hold back the latest record until it flushes a publish anyway.
-	clientAwaitsResponse, lastRecordDeferrable bool
+	wait                 ledgerWait
 	// pendingResponses wait for their ledger records to commit, in the order of their events. The responses that belong
 	// to proposedRecords come first, and each of those records knows how many it has. unproposedResponseCount counts
 	// the remaining responses, whose events are not in a record yet.
 	pendingResponses        container.Deque[pendingResponse]
 	proposedRecords         container.Deque[proposedRecord]
 	unproposedResponseCount int
+	// newResponseCount counts the newest pendingResponses that reviewWait has not seen.
+	newResponseCount int
+	// promptRecordCount counts the proposedRecords that were proposed without a wait.
+	promptRecordCount int
 
 	lastAppliedSeq         wal.Sequence // the last record applied
 	bytesSinceCheckpoint   int
@@ -88,6 +86,7 @@ type ledgerLog struct {
 type proposedRecord struct {
 	id            uint64
 	responseCount int
+	isPrompt      bool // it was proposed without a wait
 }
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
@@ -95,9 +94,8 @@ type pendingResponse struct {
 	client           Client
 	requestID        uint64
 	op               protocol.Op
-	notInFlightCount uint32        // for ACK_RANGES: how many of its messages were not in flight
-	con              *consumer     // for ACK_RANGES: the consumer that sent it
-	proposeBy        time.Duration // the latest time at which to propose its record; see ackDelay
+	notInFlightCount uint32    // for ACK_RANGES: how many of its messages were not in flight
+	con              *consumer // for ACK_RANGES: the consumer that sent it
 	// latencySampleSinceMs is when the acknowledged message became deliverable, if its latency is being sampled, and
 	// otherwise 0.
 	latencySampleSinceMs uint64
@@ -109,84 +107,157 @@ type pendingResponse struct {
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
-	return &ledgerLog{journal: journal, stateMachine: ledger.NewBook(rand.NewPCG(seed, uint64(journal)), room)}
+	return &ledgerLog{
+		journal: journal, stateMachine: ledger.NewBook(rand.NewPCG(seed, uint64(journal)), room),
+		wait: ledgerWait{publishes: newPublishCadence(), queuedUntil: wal.Never},
+	}
 }
 
 // respondAfterCommit queues a response that is sent when all events queued so far have committed.
 func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
 	l.pendingResponses.Push(a)
-	if l.unproposedResponseCount == 0 || a.proposeBy < l.ackDelay.earliestDeadline {
-		l.ackDelay.earliestDeadline = a.proposeBy
-	}
 	l.unproposedResponseCount++
-	// A client that blocks until its confirmation arrives sends a plain ACK, never ACK_RANGES.
-	l.clientAwaitsResponse = l.clientAwaitsResponse || a.op != protocol.OpAckRanges
+	l.newResponseCount++
 }
 
-// proposeLedgerRecords encodes the queued events and proposes them to the journal, unless they may wait.
+// endWait ends the wait of every ACK, whether or not it is in a record.
+func (l *ledgerLog) endWait() {
+	l.wait.end()
+	if l.unproposedResponseCount > 0 {
+		l.wait.limitQueued(noWait)
+	}
+}
+
+// reviewWait sets the deadline of the queued events. It runs after the turn's deliveries, so that it sees which
+// consumers have run out of credit. Unless mayHold is set, no record may wait in the journal.
+func (l *ledgerLog) reviewWait(now time.Duration, mayHold bool) {
+	w, book := &l.wait, l.stateMachine
+	for n := l.newResponseCount; n > 0 && now < w.queuedUntil; n-- {
+		if a := l.pendingResponses.At(l.pendingResponses.Len() - n); a.op == protocol.OpAckRanges {
+			w.limitQueued(w.ackDeadline(describeSender(a, l.journal), now))
+		} else {
+			w.limitQueued(noWait)
+		}
+	}
+	l.newResponseCount = 0
+	if w.queuedUntil <= now {
+		return
+	}
+	if book.Pending() {
+		w.limitQueued(now + maxLedgerWait)
+	}
+	switch mayWait := mayHold && book.Deferrable(); {
+	case !mayWait && l.hasOnlyDeliveries():
+		w.end()
+	case !mayWait:
+		w.limitQueued(noWait)
+	case l.unproposedResponseCount == 0 && !l.hasOnlyDeliveries():
+		w.limitQueued(w.ackDeadline(ackRangesSender{caughtUp: true}, now)) // many deliveries, and no ACK yet
+	}
+}
+
+// hasOnlyDeliveries reports whether the queued events, if there are any, should stay queued to share a record with
+// the next ACK.
+func (l *ledgerLog) hasOnlyDeliveries() bool {
+	return l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)
+}
+
+// releaseHeldRecords ends the journal's wait for a round, and reports whether the journal has to be flushed.
+func (l *ledgerLog) releaseHeldRecords(journals port.Log, now time.Duration) bool {
+	deferring, ok := journals.(port.DeferringLog)
+	if !ok || l.wait.heldUntil.Len() == 0 {
+		return false
+	}
+	deferring.ReleaseDeferred(l.journal)
+	l.wait.onFlushRequested(now)
+	return true
+}
+
+// proposeLedgerRecords encodes the queued events and proposes them to the journal.
 func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
-	for l.fatalErr == nil && l.mayPropose() {
+	journals, now := d.service.cfg.Journals, d.leaseNow
+	_, canHold := journals.(port.DeferringLog)
+	l.reviewWait(now, canHold && !d.service.isStoppingOrHandingOver())
+	// If one event needs a round, all others join it.
+	prompt := l.awaitsRetry || l.wait.deadline() <= now
+	if prompt {
+		l.wait.limitQueued(noWait)
+		if l.releaseHeldRecords(journals, now) {
+			d.unflushedJournals.ownIsUnflushed = true
+		}
+	}
+	for l.fatalErr == nil && l.mayPropose(prompt, now) {
 		if !l.awaitsRetry {
-			if l.maybePostpone(d.leaseNow) {
-				return
+			if !prompt && l.hasOnlyDeliveries() {
+				break
 			}
-			deferrable := l.canWaitForPublishFlush()
 			l.recordToPropose = l.stateMachine.AppendRecord(l.recordToPropose[:0], d.wallMs)
-			l.clientAwaitsResponse = l.clientAwaitsResponse && l.stateMachine.Pending()
 			if len(l.recordToPropose) == 0 {
 				d.respondWithoutRecord(l)
-				return
+				break
 			}
-			l.lastRecordDeferrable = deferrable
-			l.ackDelay.onProposed(d.leaseNow)
 		}
-		l.awaitsRetry = false
-		if l.retryAt > d.leaseNow {
-			l.awaitsRetry = true
-			return
+		l.awaitsRetry = l.retryAt > now
+		if l.awaitsRetry {
+			break
 		}
-		d.unflushedJournals.ownIsUnflushed = true
-		if err := l.submitRecord(d.service.cfg.Journals); err != nil {
+		d.unflushedJournals.ownIsUnflushed = d.unflushedJournals.ownIsUnflushed || prompt
+		if err := l.submitRecord(journals, prompt); err != nil {
 			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
 			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {
 				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(),
 					slog.Int("journal", l.journal), slog.Any("err", err))
 			}
-			l.awaitsRetry, l.refusalLogged, l.retryAt = true, true, d.leaseNow+proposeRetryDelay
-			return
+			l.awaitsRetry, l.refusalLogged, l.retryAt = true, true, now+proposeRetryDelay
+			break
 		}
-		l.refusalLogged = false
-		l.lastProposalID++
-		p := proposedRecord{id: l.lastProposalID}
-		// If the events need several records, the responses wait for the last one.
-		if !l.stateMachine.Pending() {
-			p.responseCount, l.unproposedResponseCount = l.unproposedResponseCount, 0
-		}
-		l.proposedRecords.Push(p)
+		l.onProposed(prompt, now)
+	}
+	if l.unproposedResponseCount == 0 && !l.stateMachine.Pending() {
+		l.wait.queuedUntil = wal.Never
 	}
 }
 
-// canWaitForPublishFlush reports whether the queued events may wait to share the flush of a publish.
-func (l *ledgerLog) canWaitForPublishFlush() bool {
-	return !l.clientAwaitsResponse && l.stateMachine.Deferrable()
-}
-
-// mayPropose reports whether another ledger record may be proposed. One urgent record is allowed beyond
-// maxLedgerRecordsInFlight if the previous record was deferrable, because the journal may be holding that record back.
-func (l *ledgerLog) mayPropose() bool {
-	n := l.proposedRecords.Len()
-	return n < maxLedgerRecordsInFlight || l.ignoresInFlightLimit ||
-		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable &&
-			l.stateMachine.Pending() && !l.canWaitForPublishFlush())
+// mayPropose reports whether another ledger record may be proposed. Held records do not count against a prompt one,
+// which would otherwise miss their round. Between sparse publishes they may be many, so that the ACKs of all groups
+// join the next round.
+func (l *ledgerLog) mayPropose(prompt bool, now time.Duration) bool {
+	switch p := &l.wait.publishes; {
+	case l.ignoresInFlightLimit:
+		return true
+	case prompt:
+		return l.promptRecordCount < maxLedgerRecordsInFlight
+	case p.isSteady(now) && p.imminentBy(now) == noWait:
+		return l.proposedRecords.Len() < maxHeldLedgerRecords
+	}
+	return l.proposedRecords.Len() < maxLedgerRecordsInFlight
 }
 
 // submitRecord hands recordToPropose to the journal.
-func (l *ledgerLog) submitRecord(log port.Log) error {
-	if deferring, ok := log.(port.DeferringLog); ok && l.lastRecordDeferrable {
+func (l *ledgerLog) submitRecord(journals port.Log, prompt bool) error {
+	if deferring, ok := journals.(port.DeferringLog); ok && !prompt {
 		return deferring.ProposeDeferrable(l.journal, l.lastProposalID+1, l.recordToPropose)
 	}
-	return log.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
+	return journals.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
+}
+
+// onProposed notes that the journal has taken recordToPropose.
+func (l *ledgerLog) onProposed(prompt bool, now time.Duration) {
+	l.refusalLogged = false
+	l.lastProposalID++
+	p := proposedRecord{id: l.lastProposalID, isPrompt: prompt}
+	// If the events need several records, the responses wait for the last one.
+	if !l.stateMachine.Pending() {
+		p.responseCount, l.unproposedResponseCount = l.unproposedResponseCount, 0
+	}
+	l.proposedRecords.Push(p)
+	if prompt {
+		l.promptRecordCount++
+		l.wait.onFlushRequested(now)
+	} else {
+		l.wait.onHeld()
+	}
 }
 
 // respondWithoutRecord handles the responses that have no ledger record to wait for, because a cursor reset has
@@ -203,23 +274,6 @@ func (d *Loop) respondWithoutRecord(l *ledgerLog) {
 		d.respondToOldest(l, l.unproposedResponseCount, 0)
 	}
 	l.unproposedResponseCount = 0
-}
-
-// maybePostpone reports whether the queued events should wait to share a record with later ones, and sets
-// postponedUntil; see deliveryLedgerRecordDelay and ackDelay.
-func (l *ledgerLog) maybePostpone(now time.Duration) bool {
-	until := cmp.Or(l.postponedUntil, now+deliveryLedgerRecordDelay)
-	if l.unproposedResponseCount > 0 {
-		until = min(until, l.ackDelay.earliestDeadline)
-	}
-	l.postponedUntil = 0
-	if now < until && l.stateMachine.Pending() &&
-		((l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)) ||
-			(l.unproposedResponseCount > 0 && l.unproposedResponseCount < maxDelayedAckRequests &&
-				l.canWaitForPublishFlush())) {
-		l.postponedUntil = until
-	}
-	return l.postponedUntil != 0
 }
 
 // applyLedgerEntries applies the ledger records of a committed round and sends the responses that waited for them.
@@ -259,7 +313,12 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	// The record's ProducerSeq carries its proposal id. Cursor records and table writes take their ids from the same
 	// counter, so an id identifies one or the other.
 	if l.proposedRecords.Len() > 0 && l.proposedRecords.Front().id == rec.ProducerSeq {
-		n := l.proposedRecords.Pop().responseCount
+		committed := l.proposedRecords.Pop()
+		if committed.isPrompt {
+			l.promptRecordCount--
+		}
+		l.wait.forgetCommitted(l.proposedRecords.Len())
+		n := committed.responseCount
 		if n > l.pendingResponses.Len()-l.unproposedResponseCount {
 			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
 				"proposed", l.pendingResponses.Len()-l.unproposedResponseCount)
@@ -278,7 +337,7 @@ func (d *Loop) failLedger(l *ledgerLog, err error) {
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.respondToOldest(l, l.pendingResponses.Len(), protocol.CodeInternal)
-	l.unproposedResponseCount, l.postponedUntil = 0, 0
+	l.unproposedResponseCount, l.newResponseCount = 0, 0
 	d.tableWriter.notifyStalled(protocol.CodeInternal, "")
 }
 
@@ -286,16 +345,11 @@ func (d *Loop) failLedger(l *ledgerLog, err error) {
 func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
 		a := l.pendingResponses.Pop()
-		switch {
-		case code == 0 && a.nackedReader != nil:
+		if code == 0 && a.nackedReader != nil {
 			d.respondToNack(&a)
 			continue
-		case code == 0 && a.con != nil:
-			d.responseBuffer = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.responseBuffer[:0])
-			d.piggybackQueue.respond(a.con, a.client, a.requestID, d.responseBuffer, d.monotonicNow)
-		default:
-			d.respondNow(&a, code, "")
 		}
+		d.respondNow(&a, code, "")
 		if a.latencySampleSinceMs != 0 && code == 0 {
 			d.publishToAckLatency.record(d.wallMs, a.latencySampleSinceMs)
 		}

@@ -81,7 +81,6 @@ type Loop struct {
 	suspectDrainTimers  container.TimerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
 	workQueueTimers     container.TimerHeap[workQueueTimer]
 	pullTimers          pullTimers
-	piggybackQueue      piggybackQueue
 	deliveryIDIssuer    deliveryIDIssuer
 	clockJumpDetector   clockJumpDetector
 	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That can set a timer in
@@ -183,7 +182,6 @@ func newLoop(s *Service, journal int) *Loop {
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)
 	d.messageFinder = logread.MessageFinder{Searcher: &d.searcher.Searcher, Store: d.diskReads}
-	d.piggybackQueue.responder = &d.responder
 	d.compactor = newCompactor(d)
 	d.jobs = newJobsManager(d)
 	d.jobLister.loop = d
@@ -279,7 +277,9 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 		if d.ledger.checkpointDue() {
 			d.saveCursorCheckpoint(d.ledger)
 		}
-		d.piggybackQueue.flushExpired(wal.Never)
+		if d.ledger.releaseHeldRecords(d.service.cfg.Journals, d.leaseNow) {
+			d.unflushedJournals.ownIsUnflushed = true
+		}
 		at, due = d.tickAsFollower()
 	}
 	d.flushClients()
@@ -332,7 +332,6 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 		next = container.EarlierDeadline(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
-	d.piggybackQueue.flushExpired(d.monotonicNow)
 	d.fetcher.ServeDue(d.monotonicNow, d.wallMs)
 	next = container.EarlierDeadline(next, d.deadLetterWriter.Tick(now))
 	next = container.EarlierDeadline(next, d.nativeTxnManager.Tick(now))
@@ -349,7 +348,11 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	if d.sendQueue.Len() > 0 {
 		return max(now, 1)
 	}
-	return container.EarlierDeadline(next, l.postponedUntil)
+	// Events whose deadline has passed wait for a commit or a retry, and either causes a turn.
+	if at := l.wait.deadline(); at > now && at != wal.Never {
+		next = container.EarlierDeadline(next, at)
+	}
+	return next
 }
 
 // nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
@@ -369,7 +372,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 func (d *Loop) nextMonotonicDeadline() time.Duration {
 	_, at := d.pullTimers.earliestDeadline()
 	for _, deadline := range [...]time.Duration{
-		d.compactor.NextTickAt(), d.piggybackQueue.nextDeadline(), d.suspectDrainTimers.NextDeadline(),
+		d.compactor.NextTickAt(), d.suspectDrainTimers.NextDeadline(),
 		d.ageSweeper.visitTimers.NextDeadline(), d.workQueueTimers.NextDeadline(), d.lagSampler.nextDeadline(),
 		d.readerWakeups.NextDeadline(), d.creditReserveTimers.NextDeadline(), d.fetcher.NextDueAt(),
 		d.delayScheduler.nextDeadline(), d.fileIdleTimers.NextDeadline(), d.ageFinder.nextDeadline(),

@@ -45,12 +45,6 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpAckRanges:
 		if err = d.ackRangesRequest.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.service.subscription(r.Client, d.ackRangesRequest.SubscriptionID); s != nil &&
-				!s.PushesWithoutPull {
-				// Do not let this ACK wait for other writes. Responses keep their order, so a late response would hold
-				// up the consumer's next PULL.
-				d.ledger.clientAwaitsResponse = true
-			}
 		}
 	case protocol.OpFetch:
 		var m protocol.Fetch
@@ -141,6 +135,7 @@ func (d *Loop) onAck(r *Request) {
 	if con == nil {
 		return
 	}
+	con.endAckWaits(d, r.Req)
 	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
@@ -176,6 +171,7 @@ func (d *Loop) onNack(r *Request) {
 	if con == nil || (release && d.refuseWithoutLeasesFlag(r, con, "flag RELEASE")) {
 		return
 	}
+	con.endAckWaits(d, r.Req)
 	detach := m.Flags&protocol.NackFlagDetach != 0
 	if detach && d.refuseWithoutLeasesFlag(r, con, "flag DETACH") {
 		return
@@ -257,11 +253,7 @@ func (d *Loop) onCredit(r *Request) {
 	}
 	res := con.credit.toCreditResult(count, bytes)
 	d.responseBuffer = res.AppendOK(d.responseBuffer[:0])
-	if m.Mode == protocol.CreditAdd {
-		d.piggybackQueue.respond(con, r.Client, r.Req, d.responseBuffer, d.monotonicNow)
-	} else {
-		d.Reply(r.Client, r.Req, d.responseBuffer)
-	}
+	d.Reply(r.Client, r.Req, d.responseBuffer)
 	con.lastCreditRequestAt = d.monotonicNow
 	con.wakeCreditWaiters()
 	// A SET always queues the consumer, because a new window changes which messages are oversize.

@@ -21,6 +21,9 @@ func (d *Loop) sendFromPartition(con *consumer, rd *groupReader, p *waitingPull,
 		}
 		why, ok = t.send(budget)
 	}
+	if ledger.AwaitsFinishedMessages(rd.cur) {
+		d.ledger.wait.end()
+	}
 	return why
 }
 

@@ -120,6 +120,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 		s.leaveWorkQueue(con, graceful || sub.HostedByGateway)
 	}
 	con.sub = nil
+	con.endAckWaits(s.loops[0], 0) // the response to LEAVE follows theirs
 	for _, d := range s.loops {
 		// Count the ended leases now. Later they would be subtracted from the member's next subscription.
 		d.subtractEndedLeases()

@@ -144,7 +144,7 @@ func TestFilter_DeliversExactlyTheMatchingMessages(t *testing.T) {
 				got = append(got, m.Sequence)
 				c.ack(&m, 0)
 			}
-			r.advanceTime(deliveryLedgerRecordDelay)
+			r.advanceTime(maxLedgerWait)
 			r.commit()
 		}
 		s := r.s.groups.reader(jobsGroup, 0, 0).cur.Stats()

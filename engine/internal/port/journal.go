@@ -39,12 +39,14 @@ type RecordLog interface {
 	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
 }
 
-// DeferringLog is an optional interface of a Log, for ledger records that may wait briefly. Without it, every ledger
+// DeferringLog is an optional interface of a Log, for ledger records that nobody waits for. Without it, every ledger
 // record is flushed at once.
 type DeferringLog interface {
-	// ProposeDeferrable is ProposeLedger for a record that may wait briefly to share the flush of a publish. Any other
-	// proposal to the journal ends the wait.
+	// ProposeDeferrable is ProposeLedger for a record that starts no round. The journal holds it until a publish or
+	// any other proposal starts one. The caller need not call Flush, and bounds the wait with ReleaseDeferred.
 	ProposeDeferrable(journal int, proposal uint64, value []byte) error
+	// ReleaseDeferred turns the records that the journal holds into ordinary proposals. Call Flush after it.
+	ReleaseDeferred(journal int)
 }
 
 // JournalLog is an optional interface of a Log, for waking a single journal. Without it, a delivery loop calls

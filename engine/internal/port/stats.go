@@ -12,7 +12,7 @@ import (
 type ShardStats struct {
 	// Rounds counts the committed rounds, Records their records, and RoundBytes their size including padding.
 	Rounds, Records, RoundBytes uint64
-	// HeldRounds counts the rounds that had only ACKs and were held open to share a flush with the next publish.
+	// HeldRounds counts the times that held ledger records joined a round which something else had started.
 	HeldRounds uint64
 	// WrittenOnceBytes counts the bytes of records that needed no writeback, because the file to which they were first
 	// written became a segment.

@@ -28,7 +28,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 func (q *publishBacklog) appendOverdueSpan() {
 	if span := q.PeekOverdue(); span != nil && q.shard.publishRefusal() == nil {
 		q.appendSpan(*span, q.shard.spaceRefusal())
-		q.noteAppendedSince(0)
+		q.chargeAppendedSince(0)
 	}
 }
 
@@ -54,7 +54,7 @@ func (q *publishBacklog) appendPublishes() {
 			break
 		}
 	}
-	q.noteAppendedSince(before)
+	q.chargeAppendedSince(before)
 }
 
 // busyTopicsMustWait reports whether topics with a backlog must pause. They pause whenever all bulk writes do. They also
@@ -68,15 +68,14 @@ func (q *publishBacklog) busyTopicsMustWait() bool {
 	return l != nil && l.commitWindowFull() && (q.Contended() || s.cfg.quietTopics.contended(s.cfg.Now()))
 }
 
-// noteAppendedSince records the time of newly appended publishes in gatheringRoundHold, and charges their bytes to the
-// catch-up throttle. The parameter before is the size in bytes that the round had without them.
-func (q *publishBacklog) noteAppendedSince(before int) {
+// chargeAppendedSince charges the bytes of newly appended publishes to the catch-up throttle. The parameter before is
+// the size in bytes that the round had without them.
+func (q *publishBacklog) chargeAppendedSince(before int) {
 	s := q.shard
 	_, after := s.journal.Gathered()
 	if after <= before {
 		return
 	}
-	s.gatheringRoundHold.notePublish(s.cfg.Now())
 	if l := s.repl.leader(); l != nil {
 		l.chargeThrottle(after - before)
 	}

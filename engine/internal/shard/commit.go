@@ -44,22 +44,9 @@ func (s *Shard) submitRounds() {
 		s.repl.sealOrAppendRounds()
 		return
 	}
-	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.maybeHoldRound(records) {
+	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() {
 		s.sealGatheringRound()
 	}
-}
-
-// maybeHoldRound decides whether to delay the write of the current round until the next publish joins it, and returns
-// true if so. records is the number of records in that round.
-func (s *Shard) maybeHoldRound(records int) bool {
-	h := &s.gatheringRoundHold
-	began := !h.holding
-	h.holding = h.deferrableRecordCount == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
-		h.expectsPublish(s.cfg.Now())
-	if h.holding && began && s.stats.HeldRoundCount.Add(1) == 1 {
-		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
-	}
-	return h.holding
 }
 
 // submitNextRoundIfLarge starts the write of the round being filled, if that round is large. It is called when the
@@ -76,7 +63,6 @@ func (s *Shard) sealGatheringRound() {
 	if s.inFlightRounds.Len() == 0 {
 		s.standaloneFlushingSince.Store(int64(s.cfg.Now()))
 	}
-	s.gatheringRoundHold.onSealed()
 	s.gatheringRound.timing = s.publishTimer.onSealed(s.gatheringRound.timing)
 	s.countFlushReason()
 	s.gatheringRound.number = s.journal.Seal()
@@ -375,7 +361,6 @@ func (s *Shard) fail(err error) {
 			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
-	s.gatheringRoundHold.release()
 	if s.journal.Err() != nil {
 		s.journal.Discard() // the gathering round can never be written, and a shutdown would wait for it
 	}

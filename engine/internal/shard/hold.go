@@ -1,63 +1,81 @@
 package shard
 
 import (
-	"time"
+	"slices"
+	"sync"
 
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-const (
-	// frequentPublishGap is the average time between publishes below which a round of ACKs waits for the next publish.
-	// With longer gaps, waiting would delay the ACKs' confirmations and save few flushes.
-	frequentPublishGap = 700 * time.Microsecond
-	// maxRoundHold is the longest time after the last publish for which a round is held open.
-	maxRoundHold = 2 * frequentPublishGap
-	// maxSampledPublishGap caps each gap that enters the average, so that one long pause does not dominate it.
-	maxSampledPublishGap = 2 * maxRoundHold
-)
-
-// roundHold lets ACKs share the flushes of publishes. At moderate rates each message would otherwise cost two flushes,
-// its own and its ACK's. So while publishes are frequent, a round that has only ledger records that may wait (see
-// port.DeferringLog) stays open until the next publish joins it.
-type roundHold struct {
-	// lastPublishAt is when publishes were last appended. averagePublishGap is the moving average of the time between
-	// turns that appended publishes.
-	lastPublishAt, averagePublishGap time.Duration
-	// deferrableRecordCount counts the records of the gathering round that may wait.
-	deferrableRecordCount int
-	// holding is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
-	// deferrable records.
-	holding, prevRoundHadDeferrable bool
+// heldRecords are the ledger records that nobody waits for; see port.DeferringLog. They stay outside the shard's inbox,
+// so they neither wake the shard nor start a round, and join the next round that something else starts. The delivery
+// loop bounds their wait, and the shard needs no timer for them.
+type heldRecords struct {
+	// mu also covers the moves of the records to and from the inbox. A held record is therefore newer than every ledger
+	// record in the inbox, and the ledger's records keep their order.
+	mu        sync.Mutex
+	proposals []*proposal
 }
 
-func newRoundHold() roundHold { return roundHold{averagePublishGap: maxSampledPublishGap} }
-
-// notePublish records that publishes were appended at now, and updates the average gap.
-func (h *roundHold) notePublish(now time.Duration) {
-	h.averagePublishGap += (min(now-h.lastPublishAt, maxSampledPublishGap) - h.averagePublishGap) / 8
-	h.lastPublishAt = now
+func (h *heldRecords) add(p *proposal) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.proposals = append(h.proposals, p)
 }
 
-// expectsPublish reports whether another publish is likely soon.
-func (h *roundHold) expectsPublish(now time.Duration) bool {
-	return h.averagePublishGap < frequentPublishGap && now < h.lastPublishAt+maxRoundHold
+func (h *heldRecords) isEmpty() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.proposals) == 0
 }
 
-// release ends the hold, so that the current round is written without waiting for a publish.
-func (h *roundHold) release() { h.deferrableRecordCount, h.holding = 0, false }
-
-// onSealed resets the state for the next round.
-func (h *roundHold) onSealed() {
-	h.prevRoundHadDeferrable = h.deferrableRecordCount > 0
-	h.release()
-}
-
-// deadline returns the time at which a held round stops waiting for a publish, or wal.Never. It also returns that time
-// if no round is held yet but one probably will be. The shard's timer is then already set, so another thread can begin
-// the hold without waking the shard.
-func (h *roundHold) deadline(now time.Duration) time.Duration {
-	if h.holding || (h.prevRoundHadDeferrable && h.expectsPublish(now)) {
-		return h.lastPublishAt + maxRoundHold
+// releaseTo moves the records to the inbox, without waking the shard. A closed inbox drops them.
+func (h *heldRecords) releaseTo(inbox *mpsc.Queue[inboxMessage]) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.proposals {
+		inbox.PushQuietly(inboxMessage{kind: msgPropose, proposal: p})
 	}
-	return wal.Never
+	h.reset()
+}
+
+// drainWith drains the inbox, and appends the held records to its messages if a round is coming. The parameter
+// roundComing says that the shard already has work for one. The result joined reports whether any record was appended.
+func (h *heldRecords) drainWith(
+	inbox *mpsc.Queue[inboxMessage], spare []inboxMessage, roundComing bool,
+) (messages []inboxMessage, joined bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	messages = inbox.Drain(spare)
+	if len(h.proposals) == 0 || (!roundComing && !slices.ContainsFunc(messages, inboxMessage.needsRound)) {
+		return messages, false
+	}
+	for _, p := range h.proposals {
+		messages = append(messages, inboxMessage{kind: msgPropose, proposal: p})
+	}
+	h.reset()
+	return messages, true
+}
+
+func (h *heldRecords) reset() {
+	clear(h.proposals)
+	h.proposals = h.proposals[:0]
+}
+
+// onHeldRecordsJoined notes that the shard has taken its held records for the coming round.
+func (s *Shard) onHeldRecordsJoined() {
+	if s.repl != nil {
+		s.repl.progress.hasUnsealedRecords.Store(true) // see Set.AllPublishesCommitted
+	}
+	if s.stats.HeldRoundCount.Add(1) == 1 {
+		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
+	}
+}
+
+// needsRound reports whether m has records for a round, or may wait for those that were proposed before it. A function
+// may, since it can belong to a backup or a change of role.
+func (m inboxMessage) needsRound() bool {
+	return m.kind == msgPublish || m.kind == msgPropose || m.kind == msgAtomicWrite || m.kind == msgRunFunc ||
+		m.kind == msgClose
 }

@@ -109,14 +109,13 @@ func (d *inlineTurnState) submitQueuedOps(disk runloop.Device) {
 // waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
 // arrives. Other threads may run the shard's turns inline meanwhile, if allowsInlineTurns says so.
 func (s *Shard) waitForWork(next time.Duration) (err error) {
-	due := min(next, s.gatheringRoundHold.deadline(s.cfg.Now()))
-	if timeout := s.sleepTimeout(due); timeout == 0 || !s.allowsInlineTurns() {
+	if timeout := s.sleepTimeout(next); timeout == 0 || !s.allowsInlineTurns() {
 		_, err = s.disk.Wait(timeout)
 		return err
 	}
 	l, idle := &s.inlineState, s.journal.Idle()
 	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
-	l.alarm.setDeadline(due)
+	l.alarm.setDeadline(next)
 	s.turnMu.Unlock()
 	if idle {
 		err = s.sleepUntilAlarm()
@@ -213,7 +212,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 	if wrote {
 		l.scheduleJournalStep(now, s.journal.Growing())
 	}
-	next := min(l.journalStepAt, s.gatheringRoundHold.deadline(now))
+	next := l.journalStepAt
 	if s.repl != nil {
 		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
@@ -231,8 +230,8 @@ func (s *Shard) inlineTurn() (wake bool) {
 		l.delegatedWriteCount.Add(1)
 		return true
 	}
-	// The completion of a write in flight wakes the shard, and so does the end of a hold.
-	wakesLater := (s.writesBehind && s.journal.InFlight() > 0) || s.gatheringRoundHold.holding
+	// The completion of a write in flight wakes the shard.
+	wakesLater := s.writesBehind && s.journal.InFlight() > 0
 	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !wakesLater) || s.mustPoll()
 }
 

@@ -136,7 +136,7 @@ func (l *leader) submitRounds() {
 	}
 	prev, ahead := l.repl.log.Last(), s.journal.DeviceFull()
 	awaitsPrevious := ahead && (l.repl.log.Commit() < prev.Index || mutant.Is("seal-waits-for-flush"))
-	if awaitsPrevious || (records > 0 && s.maybeHoldRound(records)) {
+	if awaitsPrevious {
 		return
 	}
 	point := replica.Point{Epoch: l.epoch, Index: prev.Index + 1}
@@ -159,7 +159,6 @@ func (l *leader) submitRounds() {
 		l.onProbeRoundSealed(point.Index)
 	}
 	l.needsOpeningRound, l.needsProbeRound, l.onProbeRoundSealed = false, false, nil
-	s.gatheringRoundHold.onSealed()
 	l.repl.submitRound(stamp.Point, stamp.Ticket, s.gatheringRound.responses)
 	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {

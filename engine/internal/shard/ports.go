@@ -22,15 +22,25 @@ type journalPort struct {
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
-	return j.shards[0].queueProposedRecord(wal.StreamID{Kind: wal.Metadata}, id, value, false)
+	return j.shards[0].queueProposedRecord(wal.Metadata, id, value)
 }
 
 func (j *journalPort) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.shards[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, false)
+	return j.shards[journal].queueProposedRecord(wal.Ledger, id, value)
 }
 
 func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) error {
-	return j.shards[journal].queueProposedRecord(wal.StreamID{Kind: wal.Ledger}, id, value, true)
+	s := j.shards[journal]
+	if f := s.failure.Load(); f != nil {
+		return refusalToError(f)
+	}
+	s.heldRecords.add(newRecordProposal(wal.Ledger, id, value))
+	return nil
+}
+
+func (j *journalPort) ReleaseDeferred(journal int) {
+	s := j.shards[journal]
+	s.heldRecords.releaseTo(s.inbox)
 }
 
 func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {

@@ -26,8 +26,6 @@ type proposal struct {
 	sourceIncarnation uint64 // for a dead letter, the incarnation of its source topic
 	flags             uint16 // for a dead letter, the flags of its record
 	minTimestampMs    uint64 // lower bound of a dead letter's timestamp
-	// deferrable is set for a ledger record that may wait for the next publish; see roundHold.
-	deferrable bool
 }
 
 const (
@@ -48,15 +46,20 @@ const (
 
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
 
+// newRecordProposal returns a proposal for a record of the ledger or the metadata log. value is copied.
+func newRecordProposal(kind wal.StreamKind, id uint64, value []byte) *proposal {
+	p := proposalPool.Get().(*proposal)
+	p.stream, p.id, p.keyLen, p.keyAndValue = wal.StreamID{Kind: kind}, id, 0, append(p.keyAndValue[:0], value...)
+	return p
+}
+
 // queueProposedRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
-func (s *Shard) queueProposedRecord(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
+func (s *Shard) queueProposedRecord(kind wal.StreamKind, id uint64, value []byte) error {
 	if f := s.failure.Load(); f != nil {
 		return refusalToError(f)
 	}
-	p := proposalPool.Get().(*proposal)
-	p.stream, p.id, p.keyLen, p.keyAndValue = stream, id, 0, append(p.keyAndValue[:0], value...)
-	p.deferrable = deferrable
-	return s.postProposal(p)
+	s.heldRecords.releaseTo(s.inbox)
+	return s.postProposal(newRecordProposal(kind, id, value))
 }
 
 // queueProposedMessage is like queueProposedRecord, for a message of a system topic. Key, head and value are copied.
@@ -66,7 +69,7 @@ func (s *Shard) queueProposedMessage(stream wal.StreamID, id uint64, head []byte
 	}
 	p := proposalPool.Get().(*proposal)
 	key, value := rec.Key, rec.Value
-	p.stream, p.id, p.keyLen, p.deferrable = stream, id, len(key), false
+	p.stream, p.id, p.keyLen = stream, id, len(key)
 	p.sourceIncarnation, p.flags, p.minTimestampMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
 	p.keyAndValue = slices.Grow(p.keyAndValue[:0], len(key)+len(head)+len(value))
 	p.keyAndValue = append(append(append(p.keyAndValue, key...), head...), value...)
@@ -133,9 +136,6 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	}
 	s.journalFullSince = 0
 	*seq++
-	if p.deferrable {
-		s.gatheringRoundHold.deferrableRecordCount++
-	}
 	return true
 }
 

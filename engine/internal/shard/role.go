@@ -120,7 +120,6 @@ func (r *replication) stepDown(f *port.Refusal) {
 	r.role = newFollower(r, f)
 	r.shard.refuseUncommitted(f)
 	r.shard.journal.Discard()
-	r.shard.gatheringRoundHold.release()
 	r.shard.rollBackDedup()
 }
 

@@ -126,7 +126,6 @@ func (set Set) RunSimulatedTurns(now time.Duration) (progress bool, next time.Du
 		}
 		if s.simulatedSleep.WakeIfDue(now, s.inbox, s.disk) {
 			more, at := s.runTurn()
-			at = min(at, s.gatheringRoundHold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+blockedWorkPollInterval)
 			}
@@ -156,12 +155,21 @@ func (set Set) AnyInboxHasWork() bool {
 	})
 }
 
-// AllPublishesCommitted reports whether every publish that a cluster's shards have accepted is committed. It checks the
-// stages in the order in which a publish passes them (queued, gathering, sealed), so that it cannot miss a publish that
-// advances meanwhile.
+// FlushHeldRecords makes the shards write the ledger records that wait for a round. Any goroutine may call it.
+func (set Set) FlushHeldRecords() {
+	for _, s := range set {
+		if !s.heldRecords.isEmpty() {
+			s.post(func() {}) // see inboxMessage.needsRound
+		}
+	}
+}
+
+// AllPublishesCommitted reports whether every publish and held record that a cluster's shards have accepted is
+// committed. It checks the stages in the order in which a publish passes them (queued, gathering, sealed), so that it
+// cannot miss a publish that advances meanwhile.
 func (set Set) AllPublishesCommitted() bool {
 	for _, s := range set {
-		queued, g := s.queueUsage.total.Used() > 0, &s.repl.progress
+		queued, g := s.queueUsage.total.Used() > 0 || !s.heldRecords.isEmpty(), &s.repl.progress
 		g.mu.Lock()
 		open := g.hasUnsealedRecords.Load() || g.logProgress.Commit < g.logProgress.Last
 		g.mu.Unlock()

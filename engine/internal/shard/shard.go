@@ -100,6 +100,7 @@ type Shard struct {
 
 	// Other goroutines read the fields of this group.
 	queueUsage             *queueUsage
+	heldRecords            heldRecords
 	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
 	// volume is shared with the other shards on the same device.
 	volume *volume
@@ -157,12 +158,11 @@ type Shard struct {
 	atomicWriteBacklog atomicWriteQueue           // atomic writes that wait to be appended
 	spareInboxSlice    []inboxMessage             // the slice of the last inbox drain, kept for reuse
 
-	gatheringRound     pendingRound                  // the round being filled
-	inFlightRounds     container.Deque[pendingRound] // sealed rounds that the store does not have yet
-	gatheringRoundHold roundHold                     // decides whether gatheringRound waits for a publish
-	commitWaiters      commitWaiters
-	simulatedSleep     runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
-	publishTimer       publishTimer
+	gatheringRound pendingRound                  // the round being filled
+	inFlightRounds container.Deque[pendingRound] // sealed rounds that the store does not have yet
+	commitWaiters  commitWaiters
+	simulatedSleep runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
+	publishTimer   publishTimer
 
 	freeResponseLists [][]pendingResponse // emptied slices for reuse
 	pendingOKBatch    okResponseBatch     // OKs not yet passed to their client
@@ -177,8 +177,8 @@ func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), volume: newVolume("", id),
-		dedup:              producer.NewDedup(producer.MaxDedupBytes),
-		gatheringRoundHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		dedup:           producer.NewDedup(producer.MaxDedupBytes),
+		publishTimer:    newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage:      newQueueUsage(id, cfg.Memory, cfg.TopicName),
 		partitionMemory: partitionMemory{cfg.PartitionAccount, cfg.TopicName},
 	}
@@ -318,8 +318,7 @@ func (s *Shard) loop() {
 }
 
 // runTurn does everything that can be done without blocking. progress is true if a disk operation completed; the caller
-// should then run another turn at once. Otherwise next is when the next turn is due, not counting gatheringRoundHold's
-// deadline. The last turn sets loopEnded.
+// should then run another turn at once. Otherwise next is when the next turn is due. The last turn sets loopEnded.
 func (s *Shard) runTurn() (progress bool, next time.Duration) {
 	s.drainInbox()
 	s.topicIDRecycler.advanceAnnouncement()
@@ -386,10 +385,15 @@ func (s *Shard) hasNoPendingWork() bool {
 // drainInbox moves the inbox into the backlogs.
 func (s *Shard) drainInbox() {
 	s.pulse.Beat()
-	if records, _ := s.journal.Gathered(); records == 0 {
+	records, _ := s.journal.Gathered()
+	if records == 0 {
 		s.publishBacklog.BeginRound()
 	}
-	items := s.inbox.Drain(s.spareInboxSlice)
+	roundComing := records > 0 || !s.publishBacklog.Empty() || s.atomicWriteBacklog.Len() > 0 || s.closing
+	items, joined := s.heldRecords.drainWith(s.inbox, s.spareInboxSlice, roundComing)
+	if joined {
+		s.onHeldRecordsJoined()
+	}
 	for i := range items {
 		m := &items[i]
 		switch m.kind {
@@ -406,7 +410,6 @@ func (s *Shard) drainInbox() {
 		case msgDedupSnapshot:
 			s.saveDedupSnapshot(m.round)
 		case msgRunFunc:
-			s.gatheringRoundHold.release() // a backup or a change of role may wait for the round
 			m.fn()
 			s.pulse.Beat()
 		case msgQuarantine:

@@ -44,7 +44,7 @@ func Shard(shard string, s *engine.ShardStats) []admin.Counter {
 	list := []admin.Counter{
 		{Name: "mortarmq_shard_rounds_total", Help: "Rounds (group-commit batches) committed to the journal.", Value: float64(s.Rounds)},
 		{Name: "mortarmq_shard_rounds_held_total", Value: float64(s.HeldRounds),
-			Help: "Rounds of ACKs that waited up to 1.4 ms to share the flush of a publish."},
+			Help: "Times that waiting ACKs joined the round of a publish or another write."},
 		{Name: "mortarmq_shard_records_total", Help: "Records committed, including ledger and metadata records. Divide by rounds for the batch size.", Value: float64(s.Records)},
 		{Name: "mortarmq_shard_round_bytes_total", Help: "Bytes of committed rounds, padding included.", Value: float64(s.RoundBytes)},
 		{Name: "mortarmq_shard_written_once_bytes_total", Value: float64(s.WrittenOnceBytes),
