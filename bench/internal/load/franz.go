@@ -218,6 +218,10 @@ func (p *franzProducer) close() { p.c.Close() }
 
 func (f franz) consume(ctx context.Context, job Job, s sink) error {
 	opts := []kgo.Opt{kgo.ConsumeTopics(job.Topic.Name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+	if job.Topic.Partitions > partitionsPerRequest {
+		ctx = kgo.PreCommitFnContext(ctx, dropCommitMetadata)
+		opts = append(opts, kgo.WithContext(context.WithoutCancel(ctx))) // for the automatic commits
+	}
 	if job.Group == "" {
 		s.assigned()
 	} else {
@@ -248,6 +252,17 @@ func (f franz) consume(ctx context.Context, job Job, s sink) error {
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	return c.CommitUncommittedOffsets(closing)
+}
+
+// dropCommitMetadata removes the member id that franz-go adds to each offset, and Java's client does not. With it, the
+// offsets of 10,000 partitions exceed the 1 MiB that Kafka stores for one commit.
+func dropCommitMetadata(req *kmsg.OffsetCommitRequest) error {
+	for _, topic := range req.Topics {
+		for i := range topic.Partitions {
+			topic.Partitions[i].Metadata = nil
+		}
+	}
+	return nil
 }
 
 // franzPools lets franz-go reuse the slices into which it decodes batches.
