@@ -32,7 +32,7 @@ var rowInventory = []inventoryEntry{
 	{"tail-*", "The same in long turns, for the highest percentiles. ROWS=tail selects these."},
 	{"steady-deletion", "steady-4, while retention deletes 1 GiB of another topic."},
 	{"steady-expiring", "steady-1000 with a retention of 10 s, so that every partition starts and deletes segments."},
-	{"steady-*", "Two minutes of 1,000 messages/s over so many partitions, with the background work, on one node or three."},
+	{"steady-*", "Two minutes of 1,000 messages/s over so many partitions, on one node or three."},
 	{tmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
 	{preadRow, "delivery-1000 without io_uring."},
 	{"trace-*", "delivery-100000 beside an independent writer, with a line for each turn."},

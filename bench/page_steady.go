@@ -42,9 +42,10 @@ func steadySections(lines []steadyLine, envs ...*Environment) []pageSection {
 	if !slices.ContainsFunc(lines, func(l steadyLine) bool { return l.remark() != "" }) {
 		latency = withoutColumns(latency, "")
 	}
+	machine := machineSection(envs[0], envs[1:]...)
 	return []pageSection{
 		{name: "steady", charts: charts[:1], refusal: refusal,
-			text: latency.Markdown() + "\nTimes are in ms. " + latency.Note + "\n" + machineSection(envs[0], envs[1:]...)},
+			text: latency.Markdown() + "\nTimes are in ms. " + latency.Note + "\n" + machine},
 		{name: "steady-work", charts: charts[1:], refusal: refusal, text: work.Markdown() + "\n" + work.Note},
 	}
 }

@@ -66,7 +66,8 @@ func TestWorkByKind_HasOnlyWhatChanged(t *testing.T) {
 	}
 }
 
-// steadyTurnOf returns a whole turn whose messages take so many ms, and five times as long in second 30, during a sweep.
+// steadyTurnOf returns a whole turn whose messages take so many ms, and five times as long during a sweep in
+// second 30.
 func steadyTurnOf(row, system string, ms time.Duration) Sample {
 	h, outcome := newHist(), &SteadyOutcome{WorkCounted: system != kafkaSystem}
 	for second := range int(steadyTurn / time.Second) {
@@ -85,7 +86,8 @@ func steadyTurnOf(row, system string, ms time.Duration) Sample {
 		PerMessage: map[string]float64{roundsName: 1.02}}
 }
 
-const steadyPage = "<!-- begin steady -->\n<!-- end steady -->\n<!-- begin steady-work -->\n<!-- end steady-work -->\n" +
+const steadyPage = "<!-- begin steady -->\n<!-- end steady -->\n" +
+	"<!-- begin steady-work -->\n<!-- end steady-work -->\n" +
 	"<!-- begin delivery -->\nthe short run\n<!-- end delivery -->\n"
 
 func TestUpdatePage_KeepsSteadyRatiosWithinARun(t *testing.T) {

@@ -136,7 +136,8 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), steadyRows(1), []*row{
+	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), steadyRows(1))
+	rows = slices.Concat(rows, []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
