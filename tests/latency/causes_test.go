@@ -36,7 +36,7 @@ func publishSteadily(t *testing.T, f *site.Fixture) {
 func wantCause(t *testing.T, f *site.Fixture, cause, says string, args ...string) {
 	t.Helper()
 	for right, wrong := 0, 0; right < 2; {
-		r := measure(t, append(args, "--admin", f.AdminAddrs(), "--duration", "2s")...)
+		r := measure(t, append([]string{"--admin", f.AdminAddrs(), "--duration", "2s"}, args...)...)
 		t.Log(r.text)
 		if r.Cause == cause && strings.Contains(r.Summary, says) {
 			right++
@@ -87,7 +87,7 @@ func TestSoakCause_AThrottledDisk(t *testing.T) {
 	wantCause(t, f, "disk", "Node 0 has a slow disk")
 }
 
-// The journal alone stays far below the limit, but each piece of writeback exceeds it for a while.
+// The journal alone stays below the limit, but each piece of writeback exceeds it for a while.
 func TestSoakCause_WritebackOnADiskWithLittleThroughput(t *testing.T) {
 	testsize.Soak(t)
 	disk := sickdisk.NewThrottled(t, "ext4")
@@ -95,16 +95,16 @@ func TestSoakCause_WritebackOnADiskWithLittleThroughput(t *testing.T) {
 	f.Nodes[0].DataDir = filepath.Join(disk.Dir(), "data")
 	f.Start()
 	t.Cleanup(disk.Lift)
-	publish(t, site.Dial(t, f.Addrs()), "orders", 3000, 10*time.Millisecond)
+	publish(t, site.Dial(t, f.Addrs()), "orders", 7000, 10*time.Millisecond)
 	disk.Add(f.Node(0).PID())
-	disk.LimitBytes(1500 << 10)
+	disk.LimitBytes(1800 << 10)
 	await.Until(t, "a slow commit names the work", func() error {
 		if !strings.Contains(f.Broker().Log(), " work=writeback") {
 			return errors.New("the log has no such record")
 		}
 		return nil
 	})
-	wantCause(t, f, "disk", "met writeback to segments")
+	wantCause(t, f, "disk", "met writeback to segments", "--duration", "4s")
 }
 
 // Each stall also holds up the writeback that begins during it, which must not get the blame.
