@@ -75,7 +75,7 @@ type responseBuilder struct {
 // partitionFetch is the state of reading one partition for a Fetch.
 type partitionFetch struct {
 	partition *sessionPartition                 // nil in a read-ahead
-	result    *kmsg.FetchResponseTopicPartition // borrowed from partition, until fetchPlan.finish
+	result    *kmsg.FetchResponseTopicPartition // borrowed; see fetchPlan.finish
 	read      engine.Read                       // From is the next sequence wanted
 	batches   *batchList                        // nil until the partition has batches
 	// firstSequence and maxBytes come from the request.

@@ -158,7 +158,8 @@ func (l *fetchPlan) bytes() int {
 }
 
 // finish fills resp with the partitions that have something to report, in read order. It sorts parts in the same way.
-// It returns the list that holds those partitions, which the caller returns to resultLists once resp is encoded.
+// It returns the list that holds those partitions, which the caller returns to resultLists once resp is written.
+// Afterwards, the result of a part points into that list if the part has records, and is nil otherwise.
 func (l *fetchPlan) finish(resp *kmsg.FetchResponse, parts []partitionFetch) []kmsg.FetchResponseTopicPartition {
 	if !slices.IsSortedFunc(l.active, byReadOrder) {
 		slices.SortFunc(parts, func(a, b partitionFetch) int { return byReadOrder(a.partition, b.partition) })

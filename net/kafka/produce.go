@@ -148,7 +148,8 @@ func (r *pendingProduce) decode(body wireReader) error {
 		}
 		n := body.length()
 		// The declared length is trusted only as far as the rest of the request could hold batches.
-		r.batches = producedBatchLists.grow(r.batches, int(min(n, int64(len(body.rest)/record.HeaderLen), maxPresizedBatches)))
+		expected := min(n, int64(len(body.rest)/record.HeaderLen), maxPresizedBatches)
+		r.batches = producedBatchLists.grow(r.batches, int(expected))
 		for ; n > 0 && !body.malformed; n-- {
 			if len(r.batches) == maxProduceBatches {
 				return badRequestError("Produce has more than %d partitions", maxProduceBatches)
