@@ -17,6 +17,8 @@ const (
 	// maxInlineRequests and maxInlineBytes bound a batch that may be handled on its submitter's thread.
 	maxInlineRequests = 32
 	maxInlineBytes    = 8 << 10
+	// maxInlineReads is higher, because the submitter of reads has nothing else to do until they are finished.
+	maxInlineReads = 256
 	// maxPooledBatchBytes is the largest buffer that a pooled batch may have, so that the pool does not retain the
 	// memory of a huge frame.
 	maxPooledBatchBytes = 1 << 20
@@ -78,7 +80,10 @@ func (b *Batch) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 // Payload returns the payload of one of the batch's requests. It is valid until RecycleBatch.
 func (b *Batch) Payload(r *Request) []byte { return b.Data[r.Off : r.Off+r.Len : r.Off+r.Len] }
 
-func (b *Batch) requestCount() int { return len(b.Requests) + len(b.Reads) }
+// isSmall reports whether b may be handled on its submitter's thread.
+func (b *Batch) isSmall() bool {
+	return len(b.Requests) <= maxInlineRequests && len(b.Data) <= maxInlineBytes && len(b.Reads) <= maxInlineReads
+}
 
 // Queue is the part of an mpsc.Queue that Submit needs.
 type Queue[E any] interface {
@@ -94,7 +99,7 @@ func Submit[E any](inbox Queue[E], load *InboxLoad, event E, b *Batch, mayInline
 	switch n, size := load.requestCount.Add(int64(len(b.Requests))), load.payloadBytes.Add(int64(len(b.Data))); {
 	case len(b.Requests) > 0 && (n > MaxQueuedRequests || size > MaxQueuedBytes):
 		code, text = protocol.CodeBackpressure, ""
-	case mayInline && b.requestCount() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
+	case mayInline && b.isSmall():
 		queued, runInline = inbox.Offer(event)
 	default:
 		queued = inbox.Push(event)

@@ -119,8 +119,7 @@ func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 	}
 	pubs.readAt = read
 	s.queueUsage.addBatch(pubs)
-	small := len(pubs.requests) <= maxInlineRequests && pubs.queuedBytes <= maxInlineBytes
-	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPublish, batch: pubs}, small)
+	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPublish, batch: pubs}, pubs.isSmall())
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
@@ -256,6 +255,14 @@ func (b *pubBatch) recycle() {
 	b.zeroCopyPublishes = b.zeroCopyPublishes[:0]
 	b.queuedBytes = 0
 	pubBatchPool.Put(b)
+}
+
+// isSmall reports whether b may run inline. Its first request shows whether an event loop or a Kafka connection sent it.
+func (b *pubBatch) isSmall() bool {
+	if len(b.requests) > 0 && b.requests[0].appendReq != nil {
+		return len(b.requests) <= maxInlineAppends && b.queuedBytes <= maxInlineAppendBytes
+	}
+	return len(b.requests) <= maxInlineRequests && b.queuedBytes <= maxInlineBytes
 }
 
 // payload returns the key and the value of r. They stay valid until releasePayload or recycle is called.

@@ -28,6 +28,9 @@ const (
 	// maxInlineRequests and maxInlineBytes bound a batch that may run inline.
 	maxInlineRequests = 32
 	maxInlineBytes    = 32 << 10
+	// Appends have higher limits. Their thread serves one connection, so its turn delays no other client's requests.
+	maxInlineAppends     = 128
+	maxInlineAppendBytes = wal.DefaultInlineRoundBytes
 	// maxInlineTurns limits a shard's consecutive inline turns. maxInlinePasses limits how often one call of RunInline
 	// alternates between the coordinator and the shards. An ACK needs three steps: the delivery loop, the shard, and
 	// the delivery loop again. Any remaining work is left to the loops' own goroutines.
