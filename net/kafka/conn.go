@@ -389,7 +389,11 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 
 func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
-		return c.respondToFetch(h, fetched)
+		if err := c.respondToFetch(h, fetched); err != nil {
+			return err
+		}
+		c.fetcher.watches.watchDrainedPartitions(c, &c.fetcher.responseBuilder)
+		return nil
 	}
 	c.watchdogDeadline.stop()                                      // only a Fetch response still needs the disk
 	buf := getBuffer(4096 + int(c.fetcher.reservedMemory.bytes/2)) // shareFetch reserves twice its records' size

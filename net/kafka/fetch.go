@@ -70,6 +70,8 @@ type responseBuilder struct {
 	shareFetchBuffer *[]byte // the records of a ShareFetch, or nil
 	// limitReached is set once a batch has not fitted within maxBytes, or skipping gaps has taken too long.
 	limitReached bool
+	// hasWaited is set once the Fetch has waited for records.
+	hasWaited bool
 }
 
 // partitionFetch is the state of reading one partition for a Fetch.
@@ -470,6 +472,7 @@ func (c *conn) awaitRecords(req *kmsg.FetchRequest, deadline time.Time, poll boo
 	if wait <= 0 {
 		return false
 	}
+	f.hasWaited = true
 	f.copyBorrowed()
 	mayWaitLong := true
 	for i := range f.partitionFetches {
@@ -542,4 +545,5 @@ func (g *responseBuilder) release() {
 	g.reservedMemory.release()
 	g.partitionFetches = shrinkFetchList(g.partitionFetches[:0])
 	g.batchBytes, g.missingBytes, g.respondNow, g.limitReached = 0, 0, false, false
+	g.hasWaited = false
 }

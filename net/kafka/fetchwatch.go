@@ -91,6 +91,21 @@ func (s *watchSet) watchIdlePartitions(c *conn, parts []partitionFetch) {
 	c.flushIngress()
 }
 
+// watchDrainedPartitions sets a watch on each partition that a response has read to its end, if its Fetch had to wait.
+// That consumer is faster than the producers, so its next Fetch would read those partitions only to find them empty. It
+// is called once the response is written.
+func (s *watchSet) watchDrainedPartitions(c *conn, response *responseBuilder) {
+	if !response.hasWaited {
+		return
+	}
+	for i := range response.partitionFetches {
+		if p := &response.partitionFetches[i]; p.hasRecords() && p.atEnd && p.bytesLeft > 0 {
+			s.arm(c, p)
+		}
+	}
+	c.flushIngress()
+}
+
 // prune drops the watches that are not armed, if the set has more than twice as many watches as the consumer has
 // partitions, and that frees half of it.
 func (s *watchSet) prune(partitions int) {

@@ -10,6 +10,27 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 
+func TestFetch_AResponseThatWaitedLeavesAWatchAtTheNextOffset(t *testing.T) {
+	b, producer := startWithOrders(t, 1)
+	consumer := b.dial().consume(0)
+	consumer.gets("0:0")
+	for offset := range uint64(3) {
+		consumer.req.MaxWaitMillis = 50_000
+		before := b.kafka.Stats().FetchSessions.Incremental
+		consumer.request()
+		await.True(t, "the request arrives", func() bool { return b.kafka.Stats().FetchSessions.Incremental > before })
+		b.awaitParked(1, 1)
+		producer.storeIn(0, "a")
+		if got := consumer.response(); got != "0:1" {
+			t.Fatalf("the response is %q, want one message", got)
+		}
+		await.True(t, "the next message is watched", func() bool {
+			w := b.armedWatch()
+			return w != nil && w.Target.From == offset+2
+		})
+	}
+}
+
 func TestFetch_ReportsTheCurrentOffsetsOfAWatchedPartition(t *testing.T) {
 	for _, epoch := range []int32{sessionlessEpoch, openingEpoch} {
 		t.Run(fmt.Sprint("epoch ", epoch), func(t *testing.T) {
