@@ -20,7 +20,7 @@ func isCopied(b *record.Batches) bool {
 	return len(b.BorrowedBodies) == 0 && b.Len() < minZeroCopyBytes
 }
 
-// measureBatches returns how many bytes of the batches in parts encodeFetch copies, and the most pieces that it returns.
+// measureBatches returns how many of the parts' bytes encodeFetch copies, and the most pieces that it returns.
 func measureBatches(parts []partitionFetch) (copiedBytes, pieces int) {
 	for i := range parts {
 		switch b := parts[i].batches; {

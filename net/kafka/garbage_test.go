@@ -34,7 +34,9 @@ func startSmallTraffic(b *testBroker, partitions int32) *smallTraffic {
 	}
 	consumer.useTopicID().poll()
 	consumer.req.MinBytes, consumer.req.MaxWaitMillis = partitions*int32(len(batch)), 50_000
-	return &smallTraffic{producer: producer, consumer: consumer, produce: producer.frame(req), response: make([]byte, 1<<20)}
+	return &smallTraffic{
+		producer: producer, consumer: consumer, produce: producer.frame(req), response: make([]byte, 1<<20),
+	}
 }
 
 func (s *smallTraffic) nextFetch() []byte {

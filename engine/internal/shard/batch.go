@@ -257,7 +257,7 @@ func (b *pubBatch) recycle() {
 	pubBatchPool.Put(b)
 }
 
-// isSmall reports whether b may run inline. Its first request shows whether an event loop or a Kafka connection sent it.
+// isSmall reports whether b may run inline. A Kafka connection sends only Appends, and an event loop none.
 func (b *pubBatch) isSmall() bool {
 	if len(b.requests) > 0 && b.requests[0].appendReq != nil {
 		return len(b.requests) <= maxInlineAppends && b.queuedBytes <= maxInlineAppendBytes
