@@ -364,14 +364,14 @@ func (j holdJobs) deliveryTimes(t *testing.T, ack func(*steadyLoad, *protocol.Ms
 			l.publish(&protocol.Pub{TopicID: other, Value: []byte("x")})
 		}
 		job := protocol.Pub{TopicID: l.id, Key: []byte("k"), Value: []byte("x")}
-		switch at - 300*time.Millisecond {
-		case time.Millisecond: // a backlog
+		switch (at - 300*time.Millisecond).Microseconds() { // publishes are steady by then
+		case 1000: // a backlog
 			for range 10 {
 				l.publish(&job)
 			}
-		case 51 * time.Millisecond, 51*time.Millisecond + holdFlush: // the second's round just misses the first's ACK
+		case 51_000, 51_000 + holdFlush.Microseconds(): // the second's round just misses the first's ACK
 			l.publish(&job)
-		case 101 * time.Millisecond: // the second becomes due without a round
+		case 101_000: // the second becomes due without a round
 			l.publish(&job)
 			job.Flags, job.DelayMs = protocol.PubFlagDelay, 2
 			l.publish(&job)
