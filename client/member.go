@@ -58,6 +58,7 @@ type member struct {
 	lastUndeliverableText string     // the broker's last report of messages that it cannot deliver
 	fetchingAckFloors     bool       // fetchAckFloors is running
 	partitionsByID        map[uint16]*assignedPartition
+	active                activePartitions
 	lastUsedPartition     *assignedPartition // the latest result of ensurePartition
 
 	sub        subscription

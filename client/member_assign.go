@@ -30,6 +30,7 @@ type assignedPartition struct {
 	pendingRevoke        *protocol.Notice // the REVOKE to confirm once the started messages are finished
 	revokeDeadlineTick   uint64           // the tick at which the REVOKE is confirmed in any case
 	revoking             atomic.Bool      // pendingRevoke is set, so no message may be started
+	inActiveList         bool             // see activePartitions
 	onAssignQueued       bool             // OnAssign has been queued, and no OnRevoke after it
 	pendingCallbackCount int              // queued or running callbacks; no message is handed out meanwhile
 
@@ -80,6 +81,7 @@ func (mb *member) onNotice(n *protocol.Notice) {
 	}
 	revoke := *n
 	part.setPendingRevoke(&revoke)
+	mb.active.add(part)
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.Len() > 0; { // no handler has started on the queued messages
 			mb.endDelivery(queue.Take(), false)
@@ -153,11 +155,12 @@ func (mb *member) onTick() (waits bool) {
 	}
 	mb.credit.onTick() // also returns the credit that was withheld while ACKs were being retried
 	mb.credit.sendPullIfNeeded()
-	for _, part := range mb.partitionsByID {
+	for _, part := range mb.active.list {
 		part.unfinishedIndex = sequenceIndex{}
 		mb.renewLeases(part)
 		mb.tryConfirmRevoke(part)
 	}
+	mb.active.removeIdle()
 	mb.gateway.onTick()
 	mb.maybeFetchAckFloors()
 	mb.leaveIfHandlerHung()

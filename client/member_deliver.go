@@ -115,6 +115,7 @@ func (mb *member) enqueue(part *assignedPartition, d *delivery, msg *Message, co
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.creditBytes, msg.startedTick, msg.renewedTick = uint32(cost), mb.connectedTicks, mb.connectedTicks
 	part.insertUnfinished(nil, msg)
+	mb.active.add(part)
 	if mb.slotAccount != nil {
 		mb.slotAccount.takeSlot()
 	}

@@ -15,7 +15,7 @@ func (mb *member) detectHungHandler() *Message {
 		return nil
 	}
 	limit := mb.leaseTerms.lengthTicks + 2*max(mb.leaseTerms.maxProcessingTicks, 1)
-	for _, part := range mb.partitionsByID {
+	for _, part := range mb.active.list {
 		for i := range part.lanes {
 			if m := part.lanes[i].runningMessage.Load(); m != nil && mb.connectedTicks-m.startedTick >= limit {
 				mb.dispatcher.inbox.recordHungHandler(part.lanes[i], m)
