@@ -115,6 +115,9 @@ type Options struct {
 	// TinyTrash is for simulations. It paces removals although OpenDevice is set, and those of small files too. See
 	// wal.StoreOptions.
 	TinyTrash bool
+	// TinySlices is for simulations. It defers and spreads the writeback of two streams like that of thousands. See
+	// wal.StoreOptions.SliceFiles.
+	TinySlices bool
 	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
 	// Stepped makes the engine start no goroutines: its owner drives it with Step. For simulations.

@@ -255,6 +255,9 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	o.Store.IndexTimes = e.localFeatureEnabledFunc(feature.TimeIndex)
 	// A simulated device may not support paced removal.
 	o.Store.PaceRemovals, o.Store.TinyTrash = e.opts.OpenDevice == nil || e.opts.TinyTrash, e.opts.TinyTrash
+	if e.opts.TinySlices {
+		o.Store.SliceFiles = 1
+	}
 	e.opts.configureRunFiles(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender

@@ -205,6 +205,7 @@ func (h *host) engineOptions(dir string) engine.Options {
 	o.SpaceReserve, o.TopicIDs = max(spaceReserve, h.w.reserve), h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers || h.w.tiny, lender{h.disk}
 	o.TinyRuns, o.TinyTrash, o.SimulatedFS = h.w.writesOnce(), h.w.pacesRemovals(), h.disk
+	o.TinySlices = h.w.defersWriteback()
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}

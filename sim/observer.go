@@ -63,6 +63,7 @@ var situations = map[logevent.ID]string{
 	logevent.RoundHeld:               roundHeld,
 	logevent.AheadOfDisk:             aheadOfDisk,
 	logevent.SlowLeaderTransfers:     slowLeaderLeft,
+	logevent.WritebackSpread:         writebackSpread,
 	logevent.RunFileLinked:           runFileLinked,
 	logevent.JournalRecycled:         journalRecycled,
 	logevent.SnapshotInstalled:       snapshotInstalled,
@@ -118,6 +119,7 @@ var requiredSituations = []string{
 	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
 	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
 	writeOutlivedProcess, startedBeforeWrite, fileShrunk, snapshotCompared, removalCompared, readAfterOK,
+	writebackSpread,
 }
 
 // observer reads what a node logs.

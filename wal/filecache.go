@@ -148,9 +148,14 @@ func (fc *fileCache) release(seg *segment) {
 	}
 }
 
-// closeExcessFiles closes files that nobody uses while there are too many.
+// closeExcessFiles closes files that nobody uses while there are too many. It stays an eighth below
+// StoreOptions.FileLimit, at which opens wait and all idle files are closed at once.
 func (fc *fileCache) closeExcessFiles() {
-	for fc.openCount > fc.s.o.MaxOpenFiles && fc.idle.head != nil {
+	maxOpen := fc.s.o.MaxOpenFiles
+	if limit := fc.s.o.FileLimit; limit > 0 {
+		maxOpen = min(maxOpen, limit-limit/8)
+	}
+	for fc.openCount > maxOpen && fc.idle.head != nil {
 		seg := fc.idle.head
 		fc.idle.remove(seg)
 		fc.closeFile(seg)
@@ -239,14 +244,19 @@ func (fc *fileCache) reclaimDescriptors() bool {
 		if fc.closesInFlight+fc.flushesInFlight >= maxEarlyFlushes || fc.s.err != nil {
 			break
 		}
-		if seg.fd >= 0 && seg.users == 0 && !seg.opening && seg.dirtyBytes() > 0 && seg.writtenBytesAtSweep == 0 {
+		if seg.canFlushEarly() {
 			fc.flushEarly(seg)
 		}
 	}
 	return fc.closesInFlight+fc.flushesInFlight > 0
 }
 
-// flushEarly flushes a file that nobody uses, ahead of its sweep, and closes it.
+// canFlushEarly reports whether the file has unflushed writes, no user, and no sweep that is about to flush it.
+func (seg *segment) canFlushEarly() bool {
+	return seg.fd >= 0 && seg.users == 0 && !seg.opening && seg.dirtyBytes() > 0 && seg.writtenBytesAtSweep == 0
+}
+
+// flushEarly flushes a file that nobody uses, ahead of its sweep, so that it can be closed.
 func (fc *fileCache) flushEarly(seg *segment) {
 	fc.addUser(seg)
 	fc.flushesInFlight++

@@ -51,6 +51,8 @@ type atomicWriter struct {
 	activePaths []string // paths that are being published
 	freeSlabs   []*ring.Slab
 	allSlabs    []*ring.Slab
+	// pace spreads the side files of streams. A sweep or a retention pass can queue one for every partition.
+	pace filePace
 }
 
 func (p *atomicWriter) init(s *Store) error {
@@ -134,6 +136,9 @@ func (p *atomicWriter) step() {
 			return
 		}
 		pub := p.queue[i]
+		if pub.st != nil && !p.pace.tryStartQueued(p.s, len(p.queue)) {
+			return
+		}
 		if i == 0 {
 			p.queue = p.queue[1:] // avoids shifting a long queue
 		} else {

@@ -261,7 +261,7 @@ func (tr *trimmer) removeLeftovers() {
 // removeNext removes the queued files one at a time. The next start finds any that a shutdown leaves.
 func (tr *trimmer) removeNext() {
 	s := tr.s
-	if len(tr.pendingRemoval) == 0 || tr.removing || s.closing.started || s.pauseIfDue() {
+	if len(tr.pendingRemoval) == 0 || tr.removing || s.closing.started || !s.trash.tryStartRemoval(len(tr.pendingRemoval)) {
 		return
 	}
 	path := tr.pendingRemoval[0]

@@ -258,8 +258,7 @@ func TestStore_FileLimitBoundsFilesWithUnflushedWrites(t *testing.T) {
 		for p := range uint16(400) {
 			n.publish(10, StreamID{Kind: Messages, Topic: 1, Partition: p})
 		}
-		n.now += DefaultWriteOutEvery
-		n.settle()
+		n.until(func() bool { return n.s.Written() == n.j.Flushed() })
 	}
 	n.check()
 	if most > limit+inFlight {

@@ -25,10 +25,11 @@ const (
 	// DefaultMaxDirtyBytes bounds what is written to files and not yet flushed. Without a bound the kernel lets it grow
 	// and then stalls every writer for seconds.
 	DefaultMaxDirtyBytes = 256 << 20
-	// DefaultSweepEvery is the longest time between sweeps while there is something to sweep.
+	// DefaultSweepEvery is the time from the start of one sweep to that of the next, unless the first takes longer or
+	// there is nothing to sweep.
 	DefaultSweepEvery = 30 * time.Second
 	// After every DefaultSliceFiles files written or flushed, the store leaves the disk to the journal for
-	// DefaultSlicePause.
+	// DefaultSlicePause. A pass over more files than that may also be deferred and spread; see deferral.
 	DefaultSliceFiles = 64
 	DefaultSlicePause = time.Millisecond
 	// DefaultDirectBytes is how much a partition must have pending to be written with direct I/O. Large direct writes
@@ -69,6 +70,8 @@ const (
 	// targetSweepBytesPerFile for each file, because a small write or flush costs about as much as a larger one.
 	targetPassBytesPerStream = 96 << 10
 	targetSweepBytesPerFile  = 512 << 10
+	// A sweep's flushes may be spread over a further quarter of the bytes between two sweeps, or minSweepSlackBytes.
+	minSweepSlackBytes = 16 << 20
 
 	// keepCachedAfterRead is how long after a read of a partition's files what is written to them stays in the page
 	// cache.
@@ -256,6 +259,11 @@ type Store struct {
 	pauseUntil      time.Duration
 	pausesDisabled  bool // recovery and shutdown don't pause
 	recovering      bool // no sweep runs until the whole journal has been verified
+	// The paces of file work depend on rounds, and on journalSpace, the bytes that the journal can still take.
+	// nextFileAt is when the first file that they held back in this Step may start.
+	rounds       roundMeter
+	journalSpace int64
+	nextFileAt   time.Duration
 	// metadataQuarantined is set while the metadata is quarantined; its records are then ignored. checkpointsHeld
 	// freezes the checkpoint table meanwhile, so that it keeps its metadata row and the journal keeps the later
 	// records. A start with restored files then loses nothing. A node that copies a peer's metadata ends the hold; see
@@ -277,6 +285,7 @@ type Store struct {
 
 	// The tasks, which Step drives.
 	writer         writeback
+	deferral       deferral
 	links          runFileLinker
 	sweep          sweep
 	table          tableWriter
@@ -316,7 +325,8 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
 	s.freeSpace = freeSpace{s: s, bytes: -1}
 	s.work.totals = o.Work
-	s.links.s = s
+	s.links.s, s.deferral.s = s, s
+	s.journalSpace = math.MaxInt64
 	s.trash = newTrash(s)
 	s.writer = writeback{s: s, passThresholdBytes: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
@@ -389,8 +399,15 @@ func (s *Store) FreeBytes() int64 {
 // Sweeping reports whether a sweep is under way.
 func (s *Store) Sweeping() bool { return s.sweep.phase != sweepIdle }
 
-// RequestSweep starts a new sweep as soon as possible, after any that is in progress.
+// RequestSweep starts a new sweep as soon as possible, after any that is in progress. Neither is spread over time.
 func (s *Store) RequestSweep() { s.sweep.wanted = true }
+
+// ScheduleSweep is RequestSweep for a sweep that nobody waits for. It may be spread over time.
+func (s *Store) ScheduleSweep() { s.sweep.scheduled = true }
+
+// SetJournalSpace tells the store how many bytes of messages the journal can take before it must be trimmed. Work that
+// is spread over time ends before they are used.
+func (s *Store) SetJournalSpace(bytes int64) { s.journalSpace = max(bytes, 0) }
 
 // Hurry disables the pacing of writeback until the next sweep ends. Call it when the journal is full.
 func (s *Store) Hurry() { s.writer.journalFull = true }
@@ -434,7 +451,8 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.roundAtLastStep = s.lastAdded.Round
 		s.o.Budgets.Commits.Note(now)
 	}
-	s.writer.bytesCopiedThisStep = 0
+	s.writer.bytesCopiedThisStep, s.nextFileAt = 0, Never
+	s.rounds.step(now)
 	s.files.fdWaiters.step(s)
 	if s.err == nil && !s.closing.gaveUpOnFullDisk {
 		s.spaceWaiters.step(s)
@@ -481,17 +499,20 @@ func (s *Store) nextStepAt() time.Duration {
 		if s.writer.bytesCopiedThisStep >= maxCopyBytesPerStep || s.writer.isUrgent() {
 			return s.now
 		}
-		at(s.writer.pass.pace.nextWriteAt(s.now, s.writer.totalAddedBytes))
+		if !s.deferral.spreadsPass {
+			at(s.writer.pass.pace.nextWriteAt(s.now, s.writer.totalAddedBytes))
+		}
 	}
 	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.isDeletingFiles()) {
 		at(s.pauseUntil)
 	}
+	at(s.nextFileAt)
 	// Set no timer for work that waits for I/O: a pass for its writes, or a sweep for the previous pass.
 	waits := s.links.waitsForWindow()
 	if waits {
 		at(min(s.links.windowSince+maxRunWindowWait, s.now+runWindowPollInterval))
 	} else if s.writer.pendingBytes > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirtyBytes() {
-		at(s.writer.pendingSince + s.o.WriteOutEvery)
+		at(s.writer.nextPassCheckAt())
 	}
 	if !waits && s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
 		at(s.sweep.lastStartedAt + s.o.SweepEvery)

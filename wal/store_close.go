@@ -34,7 +34,7 @@ func (s *Store) StartClose() {
 	c.started, c.startedAt = true, s.now
 	s.pausesDisabled = true
 	s.atomicWrites.growBuffers(maxShutdownFlushes)
-	s.sweep.wanted = s.sweep.hasUnsweptData() || s.files.dirtyBytes > 0
+	s.sweep.wanted, s.sweep.scheduled = s.sweep.hasUnsweptData() || s.files.dirtyBytes > 0, false
 }
 
 // Closed reports whether the shutdown has finished and no I/O is in flight. After a failure it waits only for the I/O,

@@ -24,6 +24,10 @@ type topicDeleter struct {
 	lastSerial int
 }
 
+// stepsPerPartition is the least that removing a partition takes: a listing, a segment, and a listing that ends with
+// the removal of its directory.
+const stepsPerPartition = 3
+
 // dropPhase is the progress of a topicDeletion.
 type dropPhase uint8
 
@@ -145,7 +149,9 @@ func (dr *topicDeleter) stepDrop(d *topicDeletion) {
 		d.phase = dropRenaming
 		dr.renameTopic(d)
 	case dropRemoving:
-		if !dr.s.pauseIfDue() && !dr.s.closing.started {
+		// Directories are listed only when they come up, and the other deletions share the pace.
+		stepsLeft := (len(d.files) + stepsPerPartition*len(d.dirs)) * len(dr.list)
+		if !dr.s.closing.started && dr.s.trash.tryStartRemoval(max(stepsLeft, 1)) {
 			dr.removeNext(d)
 		}
 	case dropRenaming, dropSweeping, dropKeepingMarker, dropDone:
@@ -177,7 +183,11 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 			}
 			d.busy = false
 			d.phase, d.lastRound = dropSweeping, s.lastAdded.Round
-			s.sweep.wanted = true
+			if s.trash.isPaced() {
+				s.ScheduleSweep()
+			} else {
+				s.RequestSweep() // the topic's space may be needed
+			}
 			for _, st := range d.streams {
 				s.files.closeStream(st)
 			}

@@ -171,7 +171,7 @@ func (n *node) settle() {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waitingStreams) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAddedBytes))) {
+		if next := n.s.Step(n.now); n.isPause(next) {
 			n.now = next
 			continue
 		}
@@ -180,6 +180,13 @@ func (n *node) settle() {
 		}
 	}
 	n.t.Fatal("the store doesn't settle")
+}
+
+// isPause reports whether the store, whose last Step returned next, only pauses within work that it has begun.
+func (n *node) isPause(next time.Duration) bool {
+	wb := &n.s.writer
+	waitsForPiece := len(wb.waitingStreams) > 0 && !wb.pass.pace.mayWrite(n.now, wb.totalAddedBytes)
+	return next > n.now && (next <= n.now+DefaultSlicePause || waitsForPiece || n.s.nextFileAt != Never)
 }
 
 // sweep makes everything durable.
@@ -232,7 +239,7 @@ func (n *node) append(id StreamID, size int) {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waitingStreams) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAddedBytes))) {
+		if next := n.s.Step(n.now); n.isPause(next) {
 			n.now = next
 		} else if n.d.InFlight() == 0 {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())

@@ -548,7 +548,8 @@ func TestStore_ManyPartitionsAreWrittenInTime(t *testing.T) {
 	}
 	for range 2 { // in new files, then in those that are there
 		n.publish(100, streams...)
-		if took := n.until(func() bool { return n.s.Written() == n.j.Flushed() }); took > 2*DefaultWriteOutEvery {
+		n.until(func() bool { return n.s.writer.pass.active }) // TestDeferral_EndsWhenCommitsStop bounds this wait
+		if took := n.until(func() bool { return n.s.Written() == n.j.Flushed() }); took > DefaultWriteOutEvery {
 			t.Errorf("a write-out of %d bytes took %v", 100*len(streams), took)
 		}
 		n.now += 2 * DefaultWriteOutEvery

@@ -81,7 +81,9 @@ func (n *node) randomWork(rng *rand.Rand, streams []StreamID) {
 
 // randomChore asks for a sweep, lets time pass, or saves a snapshot.
 func (n *node) randomChore(rng *rand.Rand) {
-	switch rng.IntN(5) {
+	switch rng.IntN(6) {
+	case 5:
+		n.s.ScheduleSweep()
 	case 0:
 		n.s.RequestSweep()
 	case 1:

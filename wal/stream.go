@@ -223,6 +223,7 @@ var errSequenceGap = errors.New("records before this one are missing")
 func (s *Store) Add(r *Round) error {
 	defer r.Release()
 	s.links.observeRound(r)
+	s.rounds.add(r)
 	for i := range r.Entries {
 		if err := s.addEntry(r, &r.Entries[i], journal.PlaceOf(r, i)); err != nil {
 			return err

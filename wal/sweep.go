@@ -29,10 +29,11 @@ const (
 // sweep flushes the files that writeback has written, and then writes a checkpoint table.
 type sweep struct {
 	s *Store
-	// wanted asks for another sweep, which flushes newDirs too. lastStartedAt is when the last one began.
-	wanted        bool
-	newDirs       map[string]struct{}
-	lastStartedAt time.Duration
+	// wanted and scheduled ask for another sweep, which flushes newDirs too. Nobody waits for one that is only
+	// scheduled, so it may be spread over time. lastStartedAt is when the last one began.
+	wanted, scheduled bool
+	newDirs           map[string]struct{}
+	lastStartedAt     time.Duration
 
 	phase                    sweepPhase
 	upTo                     format.JournalPoint
@@ -43,6 +44,8 @@ type sweep struct {
 	dirs                     []string
 	flushesInFlight          int
 	rows                     []sealedRow
+	wasWanted                bool // it was not only scheduled
+	pace                     filePace
 }
 
 // sealedRow is what a stream's checkpoint becomes when the table is durable.
@@ -73,16 +76,23 @@ func (w *sweep) hasWork() bool {
 
 func (w *sweep) due() bool {
 	s := w.s
-	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waitsForWindow() || s.links.lastPointBeforeWindow.Round > w.upTo.Round)
+	if !(w.wanted || w.scheduled) || w.phase != sweepIdle || s.recovering {
+		return false
+	}
+	return !s.links.waitsForWindow() || s.links.lastPointBeforeWindow.Round > w.upTo.Round
 }
+
+// isAwaited reports whether someone waits for the end of the current sweep or the next.
+func (w *sweep) isAwaited() bool { return w.wanted || (w.wasWanted && w.phase != sweepIdle) }
 
 func (w *sweep) requestIfDue() {
 	s := w.s
 	if w.phase != sweepIdle || s.closing.started {
 		return // StartClose has asked for the last one
 	}
-	if s.files.dirtyBytes >= w.maxDirtyBytes()/2 || (w.hasWork() && s.now-w.lastStartedAt >= s.o.SweepEvery) {
-		w.wanted = true
+	isOld := w.hasWork() && s.now-w.lastStartedAt >= s.o.SweepEvery
+	if isOld || s.files.dirtyBytes >= w.maxDirtyBytes()/2 || s.deferral.shouldSweepEarly() {
+		w.scheduled = true
 	}
 }
 
@@ -98,7 +108,7 @@ func (w *sweep) maxDirtyBytes() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.Sw
 // begin is called at the start of the writeback pass that seals the files.
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
-	w.wanted = false
+	w.wasWanted, w.wanted, w.scheduled = w.wanted, false, false
 	w.phase, w.upTo, w.omitsAddedRounds = sweepWriting, upTo, upTo != s.lastAdded
 	w.lastStartedAt, w.beganWithCheckpointsHeld = s.now, s.checkpointsHeld
 	if s.onSweepStart != nil && !s.closing.started && !w.beganWithCheckpointsHeld {
@@ -111,11 +121,14 @@ func (w *sweep) begin(upTo format.JournalPoint) {
 func (w *sweep) beginFlush() {
 	s := w.s
 	w.phase = sweepFiles
-	w.files = append(w.files[:0], s.files.dirtySegs...)
-	w.fileCount = len(w.files)
+	w.files, w.fileCount = w.files[:0], len(s.files.dirtySegs)
+	w.pace.begin(s, s.o.SweepEvery/2, min(max(s.SweepBytes()/4, minSweepSlackBytes), s.journalSpace/2))
 	for i, seg := range s.files.dirtySegs {
 		seg.inDirtyList = false
-		seg.writtenBytesAtSweep = seg.writtenBytes
+		if seg.dirtyBytes() > 0 {
+			seg.writtenBytesAtSweep = seg.writtenBytes
+			w.files = append(w.files, seg)
+		}
 		s.files.dirtySegs[i] = nil
 	}
 	s.files.dirtySegs = s.files.dirtySegs[:0]
@@ -192,9 +205,14 @@ func (w *sweep) maxParallelFlushes() int {
 	return maxSweepFlushes
 }
 
+// tryStartFlush reports whether the limits and the pace let the next file or directory be flushed now.
+func (w *sweep) tryStartFlush() bool {
+	return w.flushesInFlight < w.maxParallelFlushes() && !w.s.pauseIfDue() && w.pace.tryStart(w.s, len(w.files)+len(w.dirs))
+}
+
 // syncFiles flushes the sweep's files and reports whether all are flushed.
 func (w *sweep) syncFiles() bool {
-	for len(w.files) > 0 && w.flushesInFlight < w.maxParallelFlushes() && !w.s.pauseIfDue() {
+	for len(w.files) > 0 && w.tryStartFlush() {
 		n := len(w.files) - 1
 		seg := w.files[n]
 		w.files[n] = nil
@@ -246,7 +264,7 @@ func (w *sweep) syncDone(seg *segment, err error) {
 // syncDirs flushes the directories in which the sweep's files were made, and reports whether all are flushed.
 func (w *sweep) syncDirs() bool {
 	s := w.s
-	for len(w.dirs) > 0 && w.flushesInFlight < w.maxParallelFlushes() && !s.pauseIfDue() {
+	for len(w.dirs) > 0 && w.tryStartFlush() {
 		n := len(w.dirs) - 1
 		dir := w.dirs[n]
 		w.dirs = w.dirs[:n]

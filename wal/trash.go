@@ -60,6 +60,8 @@ type trash struct {
 	moves int
 	busy  bool
 	pace  removalPace
+	// entryPace spreads the calls of remove, which frees small files at once.
+	entryPace filePace
 }
 
 func newTrash(s *Store) trash {
@@ -94,6 +96,11 @@ func (t *trash) isPaced() bool {
 }
 
 func (t *trash) isStopped() bool { return t.s.err != nil || t.s.closing.started }
+
+// tryStartRemoval reports whether the next of that many queued removals may start now.
+func (t *trash) tryStartRemoval(queued int) bool {
+	return !t.s.pauseIfDue() && (!t.isPaced() || t.entryPace.tryStartQueued(t.s, queued))
+}
 
 // remove takes the place of a ring.Remove, and calls then when the name is gone or cannot be removed.
 func (t *trash) remove(path string, then func(*ring.Op)) {

@@ -78,6 +78,7 @@ type writebackPacer struct {
 	pieceBytes                   int   // how many bytes are written at once
 	writtenBytes                 int64 // bytes of all pieces so far
 	bytesCopiedInPiece           int   // bytes of the current piece
+	completePieces               int
 	// writtenFraction is the share of totalBytes in complete pieces. The next piece waits until the same share of
 	// targetAddedBytes has been published, or of maxDuration has passed.
 	writtenFraction float64
@@ -100,6 +101,7 @@ func (p *writebackPacer) countCopied(n int) {
 	p.bytesCopiedInPiece += n
 	if p.bytesCopiedInPiece >= p.pieceBytes {
 		p.bytesCopiedInPiece, p.writtenFraction = 0, float64(p.writtenBytes)/float64(max(p.totalBytes, 1))
+		p.completePieces++
 	}
 }
 
@@ -138,7 +140,22 @@ func (wb *writeback) passDue() bool {
 	case s.files.dirtyBytes >= s.sweep.maxDirtyBytes() && !s.recovering:
 		return false // wait for a sweep to flush the dirty bytes
 	}
-	return s.pausesDisabled || wb.publishersAwaitMemory || wb.pendingBytes >= wb.passThresholdBytes || s.now-wb.pendingSince >= s.o.WriteOutEvery
+	switch {
+	case s.pausesDisabled, wb.publishersAwaitMemory, wb.pendingBytes >= wb.passThresholdBytes:
+		return true
+	case s.deferral.isActive():
+		return s.deferral.isPassDue()
+	}
+	return s.now-wb.pendingSince >= s.o.WriteOutEvery
+}
+
+// nextPassCheckAt returns when time alone may make a pass due for the pending records.
+func (wb *writeback) nextPassCheckAt() time.Duration {
+	s := wb.s
+	if s.deferral.isActive() {
+		return s.now + s.o.WriteOutEvery // the deferral ends if commits stop
+	}
+	return wb.pendingSince + s.o.WriteOutEvery
 }
 
 func (wb *writeback) beginPass(seal bool) {
@@ -168,6 +185,7 @@ func (wb *writeback) beginPass(seal bool) {
 	if seal {
 		wb.beginSweepPass()
 	}
+	s.deferral.beginPass(p)
 	// A header or a pad for each stream may be more than the records.
 	p.pace.totalBytes = wb.pendingBytes + int64(len(p.queue))*ring.BlockSize
 }
@@ -196,7 +214,7 @@ func (wb *writeback) pumpPass() {
 		return
 	}
 	p.pumping = true
-	for p.nextStream < len(p.queue) && p.activeStreams < maxWritebackStreams && len(wb.waitingStreams) == 0 && s.err == nil && !s.pauseIfDue() {
+	for wb.tryStartStream() {
 		st := p.queue[p.nextStream]
 		p.queue[p.nextStream] = nil
 		p.nextStream++
@@ -205,15 +223,25 @@ func (wb *writeback) pumpPass() {
 		wb.advance(st)
 	}
 	p.pumping = false
-	if p.nextStream == len(p.queue) && p.activeStreams == 0 && p.writesInFlight == 0 && s.err == nil {
+	if p.nextStream == len(p.queue) && p.activeStreams == 0 && p.writesInFlight == 0 && !s.deferral.awaitsFlushes() && s.err == nil {
 		wb.endPass()
 	}
+}
+
+// tryStartStream reports whether the pass has another stream, and its limits and its pace let that start now.
+func (wb *writeback) tryStartStream() bool {
+	s, p := wb.s, &wb.pass
+	if p.nextStream == len(p.queue) || p.activeStreams >= maxWritebackStreams || len(wb.waitingStreams) > 0 {
+		return false
+	}
+	return s.err == nil && !s.pauseIfDue() && s.deferral.tryStartStream()
 }
 
 func (wb *writeback) endPass() {
 	s := wb.s
 	p := &wb.pass
 	p.active, wb.publishersAwaitMemory = false, false
+	s.deferral.endPass()
 	if wb.pendingBytes > 0 {
 		wb.pendingSince = s.now
 	}
@@ -316,12 +344,13 @@ func (wb *writeback) advanceReadable(st *stream) {
 	if st.active != nil {
 		st.readableNext, st.readableOff, st.readableSeg = st.nextSequenceToWrite, st.writeOffset, st.active
 	}
+	wb.s.deferral.onStreamWritten(st)
 }
 
 // copyAndSubmit copies a stream's pending records into the write buffer and submits them. It returns false if no buffer
 // is free, or if the pacer or the limit for one Step forbids more.
 func (wb *writeback) copyAndSubmit(st *stream) bool {
-	if !wb.mayCopy() {
+	if !wb.tryCopy() {
 		return false
 	}
 	w := wb.takeBuffer()
@@ -380,9 +409,15 @@ func (wb *writeback) isUrgent() bool {
 	return wb.s.pausesDisabled || wb.journalFull || wb.publishersAwaitMemory || len(wb.s.resets.list) > 0 || wb.pendingBytes >= 3*wb.passThresholdBytes/2
 }
 
-// mayCopy reports whether more may be copied to write buffers at this moment.
-func (wb *writeback) mayCopy() bool {
-	return wb.bytesCopiedThisStep < maxCopyBytesPerStep && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAddedBytes) || wb.isUrgent())
+// tryCopy reports whether more may be copied to write buffers at this moment.
+func (wb *writeback) tryCopy() bool {
+	switch {
+	case wb.bytesCopiedThisStep >= maxCopyBytesPerStep:
+		return false
+	case wb.s.deferral.spreadsPass:
+		return wb.s.deferral.tryStartPiece()
+	}
+	return wb.pass.pace.mayWrite(wb.s.now, wb.totalAddedBytes) || wb.isUrgent()
 }
 
 // fillWriteSpace copies header, records and pad into room, as much as fits, and moves the stream's end.
@@ -587,7 +622,7 @@ func (p *fileWrite) done(op *ring.Op) {
 
 // resumeWaiting advances the streams that wait for a write buffer or for the pacer.
 func (wb *writeback) resumeWaiting() {
-	for len(wb.waitingStreams) > 0 && wb.mayCopy() && wb.hasBuffer() && wb.s.err == nil {
+	for len(wb.waitingStreams) > 0 && wb.tryCopy() && wb.hasBuffer() && wb.s.err == nil {
 		st := wb.waitingStreams[0]
 		copy(wb.waitingStreams, wb.waitingStreams[1:])
 		wb.waitingStreams = wb.waitingStreams[:len(wb.waitingStreams)-1]

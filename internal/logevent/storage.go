@@ -12,6 +12,8 @@ var (
 	JournalFailed        = define("journal.write_failed", "A journal write or fsync failed, and the broker acknowledges nothing until it is restarted. Check the disk.")
 	RunFileFailed        = define("journal.run_file_failed",
 		"The journal could not create or remove a run file. It retries, and writes large runs twice meanwhile.")
+	WritebackSpread = define("storage.writeback_spread",
+		"Many partitions have little to write, so their files are written and flushed one at a time.")
 	RunFileLinked = define("journal.run_file_linked",
 		"A run file became a segment, so its records were written only once.")
 	RunFileNotLinked = define("journal.run_file_not_linked",

@@ -207,8 +207,9 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >=
 		max(capacity/sweepsPerJournalCycle, s.storeLoop.minSweepBytes.Load()) {
 		s.bytesSinceSweep = 0
-		s.storeLoop.requestSweep()
+		s.storeLoop.scheduleSweep()
 	}
+	s.storeLoop.journalSpace.Store(s.journal.SpaceForMessages())
 	s.storeLoop.addRound(r)
 	s.journalLag.markStored(s.lastStoredRound)
 }

@@ -68,6 +68,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 	}
 	atGivenIndex := at > 0
 	if !atGivenIndex {
+		s.storeLoop.endDeferral() // there may be no cut until then, or only an old one
 		written := wal.RoundNumber(s.storeLoop.lastWrittenBackRound.Load())
 		at = r.history.lastIndexUpTo(written)
 		if r.history.lastStoredIndex() == 0 && written >= s.lastUnwrittenRecoveredRound {

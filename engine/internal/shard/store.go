@@ -27,9 +27,11 @@ const (
 	storeRunFunc         // call the message's callback
 	storeRunQuery        // the same, for a callback that changes no file
 	storeJournalAdvanced // a journal for which the fileChangeQueue waits has stored a round
+	storeScheduleSweep
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
+	storeEndDeferral
 	storeSkipToSequence
 	storeReplacePartition
 	storeInstallSnapshot
@@ -77,9 +79,10 @@ type storeLoop struct {
 	pulse                 loopwatch.Pulse
 	// minSweepBytes is the minimum number of committed bytes between two sweep requests; see sweepsPerJournalCycle.
 	minSweepBytes        atomic.Int64
-	sweepRequested       atomic.Bool // a sweep was requested and has not begun
-	freeMemoryRequested  atomic.Bool // a storeFreeMemory is in the inbox
-	urgentSweepRequested atomic.Bool // the journal was reported full, and no sweep has ended since
+	journalSpace         atomic.Int64 // see wal.Store.SetJournalSpace
+	sweepRequested       atomic.Bool  // a sweep was requested and has not begun
+	freeMemoryRequested  atomic.Bool  // a storeFreeMemory is in the inbox
+	urgentSweepRequested atomic.Bool  // the journal was reported full, and no sweep has ended since
 
 	deviceRef       runloop.DeviceRef
 	disk            runloop.Device
@@ -138,7 +141,13 @@ func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []
 	})
 }
 
-// requestSweep asks for a sweep. Repeating the call before that sweep begins does nothing.
+// scheduleSweep asks for a sweep that nobody waits for.
+func (l *storeLoop) scheduleSweep() { l.inbox.Push(storeMessage{kind: storeScheduleSweep}) }
+
+// endDeferral asks for the writeback that the store has deferred; see wal.Store.EndDeferral.
+func (l *storeLoop) endDeferral() { l.inbox.Push(storeMessage{kind: storeEndDeferral}) }
+
+// requestSweep asks for a sweep that someone waits for. Repeating the call before that sweep begins does nothing.
 func (l *storeLoop) requestSweep() {
 	if l.sweepRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeSweep})
@@ -272,6 +281,7 @@ func (l *storeLoop) runTurn() (progress bool, next time.Duration) {
 		l.lastReviewedRegistry = r
 		l.segmentStore.ReviewKeys()
 	}
+	l.segmentStore.SetJournalSpace(l.journalSpace.Load())
 	next = l.segmentStore.Step(l.cfg.Now())
 	l.pendingWritebackBytes.Store(l.segmentStore.PendingBytes())
 	l.freeBytes.Store(l.segmentStore.FreeBytes())
@@ -325,6 +335,10 @@ func (l *storeLoop) handleMessage(m *storeMessage) {
 	case storeJournalAdvanced:
 	case storeExpire:
 		l.segmentStore.Expire(m.expiry)
+	case storeScheduleSweep:
+		l.segmentStore.ScheduleSweep()
+	case storeEndDeferral:
+		l.segmentStore.EndDeferral()
 	case storeSweep:
 		l.segmentStore.RequestSweep()
 	case storeUrgentSweep:
@@ -383,11 +397,16 @@ func (l *storeLoop) fail(err error) {
 	l.shard.stopWrites(fmt.Errorf("store %d: %w", l.shard.id, err))
 }
 
-// freeMemoryForRead takes memory back from the history if reads lack it, so that a refused read succeeds when it is
-// retried. The reads of a catch-up, which salvage, leave a current pin alone, because that catch-up depends on it.
+// freeMemoryForRead takes memory back from deferred writeback and the history if reads lack it, so that a refused read
+// succeeds when it is retried. The reads of a catch-up, which salvage, leave a current pin alone, because that catch-up
+// depends on it.
 func (l *storeLoop) freeMemoryForRead(req *wal.ReadRequest) {
+	if !l.segmentStore.LacksReadMemory() {
+		return
+	}
+	l.segmentStore.EndDeferral()
 	switch r := l.shard.repl; {
-	case r == nil || !l.segmentStore.LacksReadMemory():
+	case r == nil:
 	case req.Salvage:
 		l.shard.post(r.history.evictExcess)
 	default:

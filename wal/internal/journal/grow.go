@@ -256,6 +256,16 @@ func (j *Journal) freeBytesForMessages() int64 {
 	return j.freeBytes + j.currentFile.Size - j.writeOffset - j.capacityBytes/ledgerReserveDivisor
 }
 
+// SpaceForMessages returns how many bytes of rounds fit before messages are refused, if the journal grows as far as it
+// may and is not trimmed.
+func (j *Journal) SpaceForMessages() int64 {
+	growth := int64(max(j.opts.MaxFiles-j.fileCount(), 0)) * j.opts.FileBytes
+	if j.grower.growthHeld {
+		growth = 0
+	}
+	return j.freeBytesForMessages() + growth - growth/ledgerReserveDivisor
+}
+
 // growthLagging reports whether messages use up space faster than the new file is zeroed. The file should be ready by
 // the time half of the initial space is used. If it lags, zeroing runs unpaced: slow commits are better than refused
 // ones.
