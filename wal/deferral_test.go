@@ -288,6 +288,25 @@ func TestFilePace_SideFilesAndRemovalsAreSpread(t *testing.T) {
 	l.close()
 }
 
+// Each partition rolls in every sweep, so those at the end of a pass always have a side file queued when it ends.
+func TestFilePace_QueuedSideFilesDoNotStarveRetention(t *testing.T) {
+	t.Parallel()
+	l := newTrickle(t, func(o *OpenOptions) { o.Store.SegmentMaxBytes = 2 * format.SegmentHeaderLen })
+	l.runFor(80 * time.Second)
+	const first = 10 // the messages of the first 36 s precede it
+	for p := range l.partitions {
+		l.s.trims.trimPoints[StreamID{Kind: Messages, Topic: 1, Partition: uint16(p)}] = first // as if it was blocked
+	}
+	durable := l.s.Durable()
+	l.runUntil(func() bool { return l.s.Durable() > durable && !l.s.atomicWrites.busy() })
+	for _, st := range l.s.streamList {
+		if st.id.Kind == Messages && st.first == 1 {
+			t.Fatalf("%v is not trimmed", st.id)
+		}
+	}
+	l.close()
+}
+
 // Two streams count as many here, so that a power cut can be tried at every step of a spread sweep.
 func TestDeferral_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()

@@ -11,8 +11,7 @@ const (
 	// minSpreadTime is how long a budget must last at the current rate for its work to be spread at all. Under heavier
 	// traffic the disk is busy anyway, and finishing early leaves more slack.
 	minSpreadTime = 2 * time.Second
-	// queueDrainTime and queueDrainBytes are the budget of a queue that has no deadline of its own.
-	queueDrainTime  = 15 * time.Second
+	// queueDrainBytes is the budget of a queue that has no limit of its own.
 	queueDrainBytes = 64 << 20
 	// rateWindow is the time over which the rate of rounds is measured.
 	rateWindow = 250 * time.Millisecond
@@ -57,9 +56,9 @@ func (p *filePace) tryStart(s *Store, filesLeft int) bool {
 }
 
 // tryStartQueued is tryStart for a queue that is refilled at any time. Its pace grows with its length, so it never
-// holds more than arrives within one budget.
-func (p *filePace) tryStartQueued(s *Store, length int) bool {
-	p.begin(s, queueDrainTime, queueDrainBytes)
+// holds more than arrives within drainTime.
+func (p *filePace) tryStartQueued(s *Store, length int, drainTime time.Duration) bool {
+	p.begin(s, drainTime, queueDrainBytes)
 	return p.tryStart(s, length)
 }
 

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -22,6 +23,9 @@ const (
 	// atomicWriteFlushBytes is how much of a large file is written between flushes, unless there is a hurry. Commits
 	// would wait for one flush of all of it.
 	atomicWriteFlushBytes = 512 << 10
+	// sideFileDrainTime is the time over which queued side files are spread. They block their partition's trim, so it
+	// must be well below the time between two sweeps, each of which may queue more.
+	sideFileDrainTime = 5 * time.Second
 )
 
 // atomicWrite replaces a whole file: it is written under a temporary name, flushed and renamed.
@@ -136,7 +140,7 @@ func (p *atomicWriter) step() {
 			return
 		}
 		pub := p.queue[i]
-		if pub.st != nil && !p.pace.tryStartQueued(p.s, len(p.queue)) {
+		if pub.st != nil && !p.pace.tryStartQueued(p.s, len(p.queue), sideFileDrainTime) {
 			return
 		}
 		if i == 0 {
@@ -160,6 +164,9 @@ func (p *atomicWriter) end(pub *atomicWrite, slab *ring.Slab, ok bool) {
 	}
 	if ok && pub.done != nil {
 		pub.done()
+	}
+	if ok && pub.st != nil && pub.st.sideFileJobs == 0 {
+		p.s.trims.retryBlocked(pub.st)
 	}
 	p.step()
 }

@@ -111,6 +111,14 @@ func (tr *trimmer) step() {
 	}
 }
 
+// retryBlocked retries a partition's trim, which a side file may have blocked. The end of the next sweep might find it
+// blocked by another.
+func (tr *trimmer) retryBlocked(st *stream) {
+	if first := tr.trimPoints[st.id]; tr.hasBlockedTrims && st.first < first && tr.s.err == nil {
+		tr.trim(st, first)
+	}
+}
+
 // trim detaches the partition's segments that lie entirely before first.
 func (tr *trimmer) trim(st *stream, first Sequence) {
 	s := tr.s

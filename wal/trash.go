@@ -20,6 +20,9 @@ const (
 	linkedSuffix  = ".replaced"
 )
 
+// removalDrainTime is the time over which queued removals are spread.
+const removalDrainTime = 15 * time.Second
+
 // trashLimits are the thresholds of the trash.
 type trashLimits struct {
 	// minFileBytes is the size below which a file is unlinked at once.
@@ -99,7 +102,7 @@ func (t *trash) isStopped() bool { return t.s.err != nil || t.s.closing.started 
 
 // tryStartRemoval reports whether the next of that many queued removals may start now.
 func (t *trash) tryStartRemoval(queued int) bool {
-	return !t.s.pauseIfDue() && (!t.isPaced() || t.entryPace.tryStartQueued(t.s, queued))
+	return !t.s.pauseIfDue() && (!t.isPaced() || t.entryPace.tryStartQueued(t.s, queued, removalDrainTime))
 }
 
 // remove takes the place of a ring.Remove, and calls then when the name is gone or cannot be removed.
