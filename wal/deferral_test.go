@@ -288,21 +288,30 @@ func TestFilePace_SideFilesAndRemovalsAreSpread(t *testing.T) {
 	l.close()
 }
 
-// Each partition rolls in every sweep, so those at the end of a pass always have a side file queued when it ends.
-func TestFilePace_QueuedSideFilesDoNotStarveRetention(t *testing.T) {
+func TestFilePace_ATrimGoesOnWhenItsSideFileIsWritten(t *testing.T) {
 	t.Parallel()
 	l := newTrickle(t, func(o *OpenOptions) { o.Store.SegmentMaxBytes = 2 * format.SegmentHeaderLen })
-	l.runFor(80 * time.Second)
-	const first = 10 // the messages of the first 36 s precede it
-	for p := range l.partitions {
-		l.s.trims.trimPoints[StreamID{Kind: Messages, Topic: 1, Partition: uint16(p)}] = first // as if it was blocked
-	}
+	l.runFor(time.Minute)
 	durable := l.s.Durable()
-	l.runUntil(func() bool { return l.s.Durable() > durable && !l.s.atomicWrites.busy() })
-	for _, st := range l.s.streamList {
-		if st.id.Kind == Messages && st.first == 1 {
-			t.Fatalf("%v is not trimmed", st.id)
+	l.runUntil(func() bool { return l.s.Durable() > durable }) // it queues a checkpoint file for each partition
+	durable = l.s.Durable()
+	countTrimmed := func() (n int) {
+		for _, st := range l.s.streamList {
+			if st.id.Kind == Messages && st.first > 1 {
+				n++
+			}
 		}
+		return n
+	}
+	for p := range l.partitions {
+		l.s.Trim(StreamID{Kind: Messages, Topic: 1, Partition: uint16(p)}, 12)
+	}
+	if n := countTrimmed(); n > l.partitions/2 {
+		t.Fatalf("%d trims were not blocked", n)
+	}
+	l.runUntil(func() bool { return !l.s.atomicWrites.busy() })
+	if n := countTrimmed(); n != l.partitions || l.s.Durable() != durable {
+		t.Errorf("%d partitions are trimmed, and the checkpoint moved from round %d to %d", n, durable, l.s.Durable())
 	}
 	l.close()
 }
