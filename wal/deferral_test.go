@@ -329,7 +329,7 @@ func TestDeferral_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 		n.publish(3000, p0, p1, p2, le)
 		n.s.ScheduleSweep()
 		n.step()
-		if !n.s.deferral.flushesFiles || n.s.nextFileAt == Never && n.s.pauseUntil <= n.now {
+		if !n.s.deferral.flushesFiles || (n.s.nextFileAt == Never && n.s.pauseUntil <= n.now) {
 			t.Fatal("the sweep is not spread")
 		}
 		n.publish(100, p2) // after the sweep's round
