@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/benchreport"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 const (
@@ -112,6 +113,9 @@ func backgroundTable(lines []steadyLine) benchreport.Table {
 			cells = append(cells, count)
 		}
 		t.Rows = append(t.Rows, cells)
+		if outcome.WorkCounted && outcome.count(stat.WorkSweep.String()) == 0 {
+			t.Note += fmt.Sprintf("%s with %s completed no sweep; use a longer --duration.\n", l.setup(), l.partitions())
+		}
 		if l.row.steady == steadyDeletion {
 			t.Note += fmt.Sprintf("%s deleted %s MB by retention during its turn.\n", l.System,
 				benchreport.Count(float64(outcome.DeletedBytes)/1e6))

@@ -49,7 +49,7 @@ var laneBars = []struct {
 	title       string
 	aboveMicros float64
 	thickness   int
-}{{"Work at the disk", 0, 3}, {"over 10 ms", 10e3, 7}, {"over 100 ms", 100e3, 11}}
+}{{"Bars: disk time", 0, 3}, {"over 10 ms", 10e3, 7}, {"over 100 ms", 100e3, 11}}
 
 // timelinePlot draws panels that share their scales. Latency is on a logarithmic one.
 type timelinePlot struct {
