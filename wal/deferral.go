@@ -116,6 +116,16 @@ func (d *deferral) onStreamWritten(st *stream) {
 // awaitsFlushes reports whether the pass must wait for the flushes that it has started.
 func (d *deferral) awaitsFlushes() bool { return d.flushesFiles && d.s.files.flushesInFlight > 0 }
 
+// observeRead ends the deferral if a read asks for a record that awaits writeback. Its caller cannot get that record
+// from memory, as with a parcel of the timer store, and retries until it is in the segment. Lookups by time continue
+// in memory instead.
+func (d *deferral) observeRead(st *stream, req *ReadRequest) {
+	from := max(req.From, st.first)
+	if req.Times == nil && !req.ByTime && from >= st.readableNext && from < st.nextAddedSequence {
+		d.s.EndDeferral()
+	}
+}
+
 // EndDeferral writes back at full speed what has been deferred or is being spread. Call it when someone waits for
 // Written to advance. Unlike FreeMemory, it changes nothing under heavy traffic or with few partitions.
 func (s *Store) EndDeferral() {

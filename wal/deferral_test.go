@@ -224,6 +224,38 @@ func TestDeferral_EndsWhenSomeoneWaits(t *testing.T) {
 	}
 }
 
+func TestDeferral_EndsForAReadOfAPendingRecordOnly(t *testing.T) {
+	t.Parallel()
+	l := newTrickle(t, nil)
+	read := func(req ReadRequest) (found bool) {
+		req.Stream = p0
+		c, err := l.read(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c != nil {
+			c.Release()
+		}
+		return c != nil
+	}
+	for _, when := range []string{"without a segment", "after the segment's end"} {
+		l.runFor(10 * time.Second)
+		_, last, _ := l.s.Bounds(p0)
+		written := l.s.Written()
+		read(ReadRequest{From: last + 1})
+		read(ReadRequest{From: last, ByTime: true})
+		l.runFor(2 * time.Second)
+		if l.s.Written() != written {
+			t.Errorf("%s: reads that wait for nothing ended the deferral", when)
+		}
+		if took := l.runUntil(func() bool { return read(ReadRequest{From: last}) }); took == 0 || took > 2*DefaultWriteOutEvery {
+			t.Errorf("%s: the record could be read after %v", when, took)
+		}
+		l.runUntil(func() bool { return !l.s.writer.pass.active })
+	}
+	l.close()
+}
+
 func TestDeferral_EndsWhenCommitsStop(t *testing.T) {
 	l := newTrickle(t, nil)
 	l.runFor(10 * time.Second)

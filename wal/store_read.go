@@ -172,6 +172,7 @@ func (t *readTask) begin() {
 	t.st = t.s.streams.get(t.req.Stream)
 	if t.st != nil {
 		t.st.wasRead, t.st.lastReadAt = true, t.s.now
+		t.s.deferral.observeRead(t.st, t.req)
 	}
 	switch {
 	case t.req.Times != nil:
