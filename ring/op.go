@@ -50,8 +50,8 @@ const (
 	// Freeable sets Size to the bytes that removing Path would free: the length of a regular file with one link, and
 	// otherwise 0.
 	Freeable
-	// Shrink durably truncates Path to Size, a multiple of ShrinkAlignment. It fails, and changes nothing, if the file
-	// has another link, is open or mapped in any process, or if the kernel cannot tell.
+	// Shrink durably truncates Path to Size, a multiple of MinShrinkAlignment. It fails, and changes nothing, if the
+	// file has another link, is open or mapped in any process, or if the kernel cannot tell.
 	Shrink
 )
 

@@ -9,12 +9,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/filelease"
 )
 
-// ShrinkAlignment is the multiple of bytes to which Shrink truncates.
+// ShrinkAlignment is a multiple of MinShrinkAlignment, so Shrink accepts its multiples too.
+const ShrinkAlignment = 4 << 20
+
+// MinShrinkAlignment is the multiple of bytes to which Shrink truncates.
 //
 // A socket can refer to a file's cached pages long after sendfile has returned and the file was closed. Truncation
 // leaves the pages that it drops intact, as unlinking does, but zeroes the rest of a folio that the new end divides.
 // With pages of 4 KiB, folios have at most 2 MiB and are aligned to their size, so none is divided.
-const ShrinkAlignment = 4 << 20
+const MinShrinkAlignment = 2 << 20
 
 // freeableBytes implements the kind Freeable.
 func freeableBytes(path string) (int64, error) {
@@ -29,11 +32,11 @@ func hasOneName(st *unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFR
 
 // shrink implements the kind Shrink.
 func shrink(path string, size int64) (err error) {
-	if size%ShrinkAlignment != 0 {
+	if size%MinShrinkAlignment != 0 {
 		return unix.EINVAL
 	}
 	if os.Getpagesize() != BlockSize {
-		return errors.ErrUnsupported // folios may exceed ShrinkAlignment
+		return errors.ErrUnsupported // folios may exceed MinShrinkAlignment
 	}
 	fd, err := openWithRetry(path, unix.O_WRONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK)
 	if err != nil {

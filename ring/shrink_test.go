@@ -25,7 +25,7 @@ func fileToShrink(t *testing.T) (path string, content []byte) {
 	if os.Getpagesize() != BlockSize {
 		t.Skip("files are shrunk only with pages of 4 KiB")
 	}
-	path, content = filepath.Join(t.TempDir(), "file"), bytes.Repeat([]byte("contents"), 2*ShrinkAlignment/8)
+	path, content = filepath.Join(t.TempDir(), "file"), bytes.Repeat([]byte("contents"), 2*MinShrinkAlignment/8)
 	failOn(t, os.WriteFile(path, content, fileMode))
 	return path, content
 }
@@ -67,16 +67,16 @@ func TestShrink_RefusesAFileThatOthersHave(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path, content := fileToShrink(t)
 			release := share(t, path)
-			if shrink(path, ShrinkAlignment) == nil {
+			if shrink(path, MinShrinkAlignment) == nil {
 				t.Error("the shared file was shrunk")
 			}
 			if got, err := os.ReadFile(path); !bytes.Equal(got, content) {
 				t.Errorf("the shared file has changed: %v", err)
 			}
 			failOn(t, release())
-			failOn(t, shrink(path, ShrinkAlignment))
-			if size, err := freeableBytes(path); size != ShrinkAlignment {
-				t.Errorf("%d bytes remain, want %d: %v", size, ShrinkAlignment, err)
+			failOn(t, shrink(path, MinShrinkAlignment))
+			if size, err := freeableBytes(path); size != MinShrinkAlignment {
+				t.Errorf("%d bytes remain, want %d: %v", size, MinShrinkAlignment, err)
 			}
 		})
 	}
@@ -92,14 +92,14 @@ func TestShrink_KeepsThePagesThatSendfileLeftInASocket(t *testing.T) {
 	f, err := os.Open(path)
 	failOn(t, err)
 	const length = 64 << 10
-	const from = ShrinkAlignment - length/2 // the range straddles the new end
+	const from = MinShrinkAlignment - length/2 // the range straddles the new end
 	_, err = unix.Sendfile(pair[0], int(f.Fd()), new(int64(from)), length)
 	failOn(t, errors.Join(err, f.Close(), unix.Close(pair[0])))
 
-	if err := shrink(path, ShrinkAlignment+100); !errors.Is(err, unix.EINVAL) {
+	if err := shrink(path, MinShrinkAlignment+100); !errors.Is(err, unix.EINVAL) {
 		t.Errorf("shrinking to the middle of a page returned %v", err)
 	}
-	failOn(t, shrink(path, ShrinkAlignment))
+	failOn(t, shrink(path, MinShrinkAlignment))
 	failOn(t, os.Remove(path))
 	failOn(t, os.WriteFile(path, make([]byte, len(content)), fileMode)) // may reuse the blocks and pages
 	if got, err := io.ReadAll(receiver); !bytes.Equal(got, content[from:from+length]) {

@@ -450,6 +450,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 	if s.lastAdded.Round != s.roundAtLastStep {
 		s.roundAtLastStep = s.lastAdded.Round
 		s.o.Budgets.Commits.Note(now)
+		s.trash.pace.onCommit(now)
 	}
 	s.writer.bytesCopiedThisStep, s.nextFileAt = 0, Never
 	s.rounds.step(now)

@@ -35,7 +35,7 @@ type trashLimits struct {
 }
 
 var (
-	defaultTrashLimits = trashLimits{minFileBytes: 256 << 10, minFreeBytes: 2 << 30, stepBytes: ring.ShrinkAlignment}
+	defaultTrashLimits = trashLimits{minFileBytes: 256 << 10, minFreeBytes: 2 << 30, stepBytes: ring.MinShrinkAlignment}
 	// tinyTrashLimits are those of StoreOptions.TinyTrash.
 	tinyTrashLimits = trashLimits{minFileBytes: ring.BlockSize, minFreeBytes: 256 << 10, stepBytes: ring.BlockSize}
 )

@@ -10,8 +10,11 @@ const (
 	// The pause after a step is removalPauseFactor times as long as the step took, but at most maxRemovalPause. It is
 	// at least minRemovalPause for each minStepBytes, because some file systems discard after the step has ended.
 	removalPauseFactor = 3
-	minRemovalPause    = 10 * time.Millisecond
+	minRemovalPause    = 5 * time.Millisecond
 	maxRemovalPause    = 250 * time.Millisecond
+	// maxCommitWait is how long after one commit a step waits for the next. A step that begins as a commit ends delays
+	// none that is in flight, and may end before another begins.
+	maxCommitWait = 2 * time.Millisecond
 	// removedPerPublishedByte is how many bytes must be freed for each committed one, so that the trash shrinks at any
 	// publish rate. A byte may occupy both a run file and a segment.
 	removedPerPublishedByte = 3
@@ -27,6 +30,8 @@ type removalPace struct {
 	// freedBytes is the result of the step that began at startedAt, until observe has seen when it ended.
 	freedBytes            int64
 	startedAt, pauseUntil time.Duration
+	// lastCommitAt is when the store's last round committed.
+	lastCommitAt time.Duration
 }
 
 // observe takes the time, the bytes that the store has ever been given, and those in its trash.
@@ -41,6 +46,8 @@ func (p *removalPace) observe(now time.Duration, committedBytes, trashBytes int6
 	p.committedBytes, p.owedBytes, p.freedBytes = committedBytes, min(max(owed, 0), trashBytes), 0
 }
 
+func (p *removalPace) onCommit(now time.Duration) { p.lastCommitAt = now }
+
 func (p *removalPace) begin(now time.Duration) { p.startedAt = now }
 
 func (p *removalPace) end(freedBytes int64) { p.freedBytes = freedBytes }
@@ -48,8 +55,11 @@ func (p *removalPace) end(freedBytes int64) { p.freedBytes = freedBytes }
 func (p *removalPace) stepBytes() int64 { return max(p.owedBytes, p.minStepBytes) }
 
 func (p *removalPace) nextStepAt() time.Duration {
-	if p.owedBytes >= p.minStepBytes {
+	switch {
+	case p.owedBytes >= p.minStepBytes:
 		return 0
+	case p.lastCommitAt >= p.pauseUntil:
+		return p.pauseUntil
 	}
-	return p.pauseUntil
+	return max(p.pauseUntil, p.lastCommitAt+maxCommitWait)
 }

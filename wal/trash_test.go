@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	removalStepBytes = ring.ShrinkAlignment
+	removalStepBytes = ring.MinShrinkAlignment
 	obsoleteBytes    = 3 * removalStepBytes
 )
 
@@ -362,6 +362,21 @@ func TestRemovalPace_PausesByTheCostOfAStep(t *testing.T) {
 		p.observe(took, 0, 1<<30)
 		if max(p.nextStepAt()-took, 0) != want {
 			t.Errorf("a step of %v is followed by a pause of %v, want %v", took, p.nextStepAt()-took, want)
+		}
+	}
+}
+
+func TestRemovalPace_BeginsAStepAsACommitEnds(t *testing.T) {
+	const pauseUntil = time.Second
+	for lastCommitAt, want := range map[time.Duration]time.Duration{
+		pauseUntil - time.Hour:       pauseUntil,                   // no commit is likely
+		pauseUntil - maxCommitWait/2: pauseUntil + maxCommitWait/2, // unless a commit ends before
+		pauseUntil + maxCommitWait/4: pauseUntil,                   // it has ended, so the step is due
+	} {
+		p := removalPace{minStepBytes: removalStepBytes, pauseUntil: pauseUntil}
+		p.onCommit(lastCommitAt)
+		if got := p.nextStepAt(); got != want {
+			t.Errorf("after a commit at %v, the next step is at %v, want %v", lastCommitAt, got, want)
 		}
 	}
 }

@@ -166,7 +166,7 @@ func (d *Disk) shrink(p string, size int64) error {
 	switch {
 	case n == nil:
 		return fs.ErrNotExist
-	case n.isDir || size%cmp.Or(d.opts.ShrinkAlignment, ring.ShrinkAlignment) != 0:
+	case n.isDir || size%cmp.Or(d.opts.ShrinkAlignment, ring.MinShrinkAlignment) != 0:
 		return syscall.EINVAL
 	case n.openCount > 0:
 		return syscall.EAGAIN

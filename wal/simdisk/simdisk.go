@@ -72,7 +72,7 @@ type Options struct {
 	Now func() time.Duration
 	// Latency returns how long an operation takes, and may use rng. nil means no latency. It must not call the disk.
 	Latency func(op *ring.Op, rng *rand.Rand) time.Duration
-	// ShrinkAlignment replaces ring.ShrinkAlignment if it is not 0.
+	// ShrinkAlignment replaces ring.MinShrinkAlignment if it is not 0.
 	ShrinkAlignment int64
 	// Uncached says that nothing is in the page cache (ring.Cached); by default everything is.
 	Uncached bool
