@@ -10,6 +10,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/internal/spelling"
 )
 
 // commentKey is ignored in a file.
@@ -49,7 +51,7 @@ func (c *Config) ParseFile(text []byte) error {
 		seen[key] = true
 		about := key
 		if i := slices.IndexFunc(settings, func(s setting) bool { return s.key == key }); i < 0 {
-			about = suggest(key, settingKeys())
+			about = spelling.Suggest(key, settingKeys())
 			err = unknownKey(key, about)
 		} else {
 			err = settings[i].setJSON(c, raw)

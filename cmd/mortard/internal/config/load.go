@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
+	"github.com/mortarmq/mortarmq/internal/spelling"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -177,7 +178,7 @@ func (inv *Invocation) checkVariables(environ []string) []error {
 		if !ours || slices.Contains(known, name) {
 			continue
 		}
-		if near := nearest(rest, settingKeys()); near != "" {
+		if near := spelling.Nearest(rest, settingKeys()); near != "" {
 			errs = append(errs, fmt.Errorf("unknown variable: %s (did you mean %s%s?)",
 				name, variablePrefix, strings.ToUpper(near)))
 			continue
@@ -212,7 +213,7 @@ func suggestFlag(err error, flags *flag.FlagSet) error {
 		}
 	})
 	name = strings.TrimPrefix(name, "-")
-	if near := suggest(name, names); near != "" {
+	if near := spelling.Suggest(name, names); near != "" {
 		return fmt.Errorf("unknown flag: --%s (did you mean --%s?)", name, near)
 	}
 	return fmt.Errorf("unknown flag: --%s (mortard --help lists the flags)", name)

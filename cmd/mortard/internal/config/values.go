@@ -11,6 +11,7 @@ import (
 	"time"
 
 	units "github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/internal/spelling"
 )
 
 // unit says how to read the keys that end in suffix. Every int64 setting has one.
@@ -70,7 +71,7 @@ func (s *setting) setJSON(c *Config, raw json.RawMessage) error {
 		field.Set(reflect.ValueOf(before)) // it may have been set in part
 		if key, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
 			key, hint := strings.Trim(key, `"`), ""
-			if near := nearest(key, peerKeys); near != "" {
+			if near := spelling.Nearest(key, peerKeys); near != "" {
 				hint = fmt.Sprintf(" (did you mean %s?)", near)
 			}
 			return fmt.Errorf("%s: unknown key: %s%s: %s", s.key, key, hint, s.wants(c))

@@ -1,12 +1,13 @@
-package config
+// Package spelling finds the name that a user probably meant.
+package spelling
 
 import (
 	"slices"
 	"strings"
 )
 
-// nearest returns the candidate that is closest to word, or "" if none is close.
-func nearest(word string, candidates []string) string {
+// Nearest returns the candidate that is closest to word, or "" if none is close.
+func Nearest(word string, candidates []string) string {
 	best, bestDistance := "", max(2, len(word)/2)+1
 	for _, c := range candidates {
 		if d := distance(strings.ToLower(word), c); d < bestDistance {
@@ -16,13 +17,13 @@ func nearest(word string, candidates []string) string {
 	return best
 }
 
-// suggest returns the probably intended key or flag: one that begins with word, or else the nearest.
-func suggest(word string, candidates []string) string {
+// Suggest returns the probably intended candidate: one that begins with word, or else the nearest.
+func Suggest(word string, candidates []string) string {
 	i := slices.IndexFunc(candidates, func(c string) bool { return strings.HasPrefix(c, strings.ToLower(word)) })
 	if len(word) > 3 && i >= 0 {
 		return candidates[i]
 	}
-	return nearest(word, candidates)
+	return Nearest(word, candidates)
 }
 
 // distance returns the Levenshtein distance in bytes.
