@@ -201,7 +201,8 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go vet -tags=$(HOOK_TAGS) $(call packages-tagged,mutants|clockshift)
 	go vet -tags=$(TAGS),modeldisk $(call packages-tagged,modeldisk)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet $(call packages-tagged,uring)
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/compat/testdata/load
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/compat/testdata/load \
+		./internal/clientapp/testdata/app
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
@@ -463,7 +464,7 @@ soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
 # Only rows that are chosen by name can need the model.
-bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|steady|faults|links] [PROFILE=1] [ARGS=--help]
+bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|steady|faults|failover|links] [PROFILE=1] [ARGS=--help]
 	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
 		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows '$(ROWS)') $(if $(PROFILE),--profile) $(ARGS)
 

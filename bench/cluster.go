@@ -37,6 +37,11 @@ func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness
 	if err := harness.DrawAddrs(nodes...); err != nil {
 		return nil, err
 	}
+	if r.target != nil && r.target.webSocket {
+		for _, n := range nodes {
+			n.Config["listen_ws"] = n.WebSocketAddr
+		}
+	}
 	if count > 1 {
 		if err := r.join(nodes); err != nil {
 			return nil, err

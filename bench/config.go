@@ -17,6 +17,8 @@ type Config struct {
 	Mortard string
 	// Release, if set, is the binary of another mortard to compare with. Reports call it the base.
 	Release string
+	// ReleaseSource, if set, is the source tree of Release, for the rows that run its own clients.
+	ReleaseSource string
 	// Model, if set, is a mortard that was built with the tag modeldisk, for the rows on a modelled device.
 	Model string
 	// Dir is the directory under which data directories are made; it decides which device is measured.

@@ -80,10 +80,6 @@ func (c mortardCluster) Brokers() (pids []int) {
 func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
 	defer cancel()
-	leadsInEpoch := func(ok bool, state string) bool {
-		_, err := fmt.Sscanf(state, "leader of epoch %d", &epoch)
-		return ok && err == nil
-	}
 	err = await.Poll(ctx, "one node leads and the others follow", func() (err error) {
 		node, err = c.server.byID.Leader(ctx)
 		if err != nil {
@@ -92,7 +88,7 @@ func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, 
 		for id, n := range c.server.byID {
 			role := harness.Follows
 			if id == node {
-				role = leadsInEpoch
+				role = leadsInEpoch(&epoch)
 			}
 			if err := n.Probe(role); err != nil {
 				return err
@@ -101,6 +97,14 @@ func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, 
 		return nil
 	})
 	return node, epoch, err
+}
+
+// leadsInEpoch returns harness.Leads, except that it also stores the leader's epoch.
+func leadsInEpoch(epoch *int) func(ok bool, state string) bool {
+	return func(ok bool, state string) bool {
+		_, err := fmt.Sscanf(state, "leader of epoch %d", epoch)
+		return ok && err == nil
+	}
 }
 
 func (c mortardCluster) End(_ context.Context, node int, sig syscall.Signal) error {

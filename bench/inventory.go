@@ -64,6 +64,8 @@ var rowInventory = []inventoryEntry{
 	{"fault-leader-device", "The leader's device stops for 10 s. It needs root."},
 	{"fault-*-pause", "One of three processes is paused for 3 s."},
 	{"fault-leader-stop fault-leader-kill", "The leader gets SIGTERM or SIGKILL."},
+	{"fault-*-lease-*", "Go and JavaScript applications lose their leader. ROWS=failover selects these. It needs Node.js."},
+	{idleClientsRow, "What 10,000 idle consumers cost three nodes, and how soon they are back after a failover."},
 }
 
 // workloadInventory describes Workloads.

@@ -73,11 +73,13 @@ func writeSections(path string, sections []pageSection) error {
 func pageSections(env *Environment, list []*group) []pageSection {
 	headlines, list := splitRows(list, HeadlineRows())
 	faults, list := splitFaults(list)
+	apps, list := splitRows(list, appRows())
 	links, list := splitRows(list, LinkRows())
 	steady, list := splitRows(list, allSteadyRows())
 	tail, others := splitRows(list, TailRows())
-	return slices.Concat(tailSections(env, tail), faultSections(env, faults), linkSections(env, links),
-		headlineSections(env, headlines), steadySections(steadyLines(steady), env), shortRunSections(env, others))
+	return slices.Concat(tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
+		linkSections(env, links), headlineSections(env, headlines), steadySections(steadyLines(steady), env),
+		shortRunSections(env, others))
 }
 
 // shortRunSections returns the sections of the rows that belong to no suite with sections of its own.

@@ -24,6 +24,8 @@ type target struct {
 	// slow says that starting takes so long that a started server is kept, and paused, for the other cases of the round.
 	slow bool
 	open func(ctx context.Context, r *runner, s *Sample) (server, error)
+	// webSocket turns mortard's WebSocket listener on.
+	webSocket bool
 	// release selects Config.Release as mortard's binary, and settings are added to its configuration.
 	release  bool
 	settings map[string]any

@@ -41,6 +41,8 @@ type VersusConfig struct {
 	shortened bool
 	// testDiskMiB, if set, is the size of each disk in FaultRows.
 	testDiskMiB int
+	// testClients, if set, is the number of idle clients, which are then measured at once.
+	testClients int
 }
 
 func defaultVersus() VersusConfig {

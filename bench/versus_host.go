@@ -21,6 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
+	"github.com/mortarmq/mortarmq/internal/clientapp"
 	"github.com/mortarmq/mortarmq/internal/shapedlink"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -80,6 +81,8 @@ type host struct {
 	backlogs map[string]*load.Job
 	// warm records the warm-up for each kind of load.
 	warm map[string]warmup
+	// kit is built for the first row whose clients run in other processes.
+	kit *clientapp.Kit
 
 	// The remaining fields serve FaultRows. disks has each node's disk, if this machine can stall one.
 	disks []*stalldisk.Disk

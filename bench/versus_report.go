@@ -35,12 +35,13 @@ func splitRows(list []*group, names []string) (selected, others []*group) {
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
 	faults, list := splitFaults(list)
+	apps, list := splitRows(list, appRows())
 	tail, others := splitRows(list, TailRows())
 	steady, others := splitRows(others, allSteadyRows())
 	lines, steadyResults := latencyLines(others), steadyLines(steady)
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
-		otherTable(list), faultTable(faultLines(faults)), traceTable(list),
+		otherTable(list), faultTable(faultLines(faults)), failoverTable(apps), idleClientsTable(apps), traceTable(list),
 		steadyTable(steadyResults), backgroundTable(steadyResults),
 	}
 	for _, c := range comparisons {

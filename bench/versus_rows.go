@@ -42,6 +42,8 @@ type row struct {
 	headline bool
 	// fault is set in the rows of FaultRows, and in one of HeadlineRows.
 	fault *fault
+	// failover is set in the rows of FailoverRows.
+	failover *failover
 	// links is set in the rows of LinkRows.
 	links linkKind
 	// steady is set in the rows whose names start with steady-.
@@ -154,7 +156,7 @@ func versusRows() []*row {
 		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
-	}, linkRows(), []*row{headlineStallRow()}, faultRows())
+	}, linkRows(), []*row{headlineStallRow()}, faultRows(), failoverRows(), []*row{idleClientRow()})
 	for _, r := range rows {
 		if r.job.Size == 0 {
 			r.job.Size = kib
@@ -176,6 +178,8 @@ func (r *row) checkSupported() error {
 		return checkDelayLines()
 	case r.fault != nil && r.fault.kind == diskStall:
 		return checkDiskStalls()
+	case r.failover != nil:
+		return checkNode()
 	default:
 		return nil
 	}

@@ -6,8 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,7 +28,8 @@ Examples:
   make bench ROWS=steady            4 to 10,000 partitions through the broker's background work; about 24 minutes
   make bench ROWS=headline PEERS=kafka
                                     the README's table; about 8 minutes
-  make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 6 minutes
+  make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 7 minutes
+  make bench ROWS=failover          only the waits of Go and JavaScript clients for a new leader; about 90 s
   make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
   make bench ROWS=publish-1k PROFILE=1
                                     one row, with pprof files
@@ -62,8 +65,8 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 		"nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
-	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, faults, headline, "+
-		"links, steady, tail, or some of "+bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
+	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: "+
+		strings.Join(slices.Sorted(maps.Keys(rowSets)), ", ")+", or names from --list, in which * matches any text")
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,

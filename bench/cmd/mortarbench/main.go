@@ -129,6 +129,7 @@ func buildBrokers(ctx context.Context, cfg *bench.Config, dir string, stderr io.
 		return fmt.Errorf("--base: %s is neither a file nor a commit: %w", cfg.Release, err)
 	}
 	fmt.Fprintln(stderr, "building mortard of", cfg.Release)
+	cfg.ReleaseSource = tree
 	cfg.Release, err = compare.BuildMortard(ctx, tree, tree)
 	return err
 }

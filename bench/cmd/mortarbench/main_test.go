@@ -160,6 +160,15 @@ func TestRun_CreatesNothingForABadFlag(t *testing.T) {
 	}
 }
 
+func TestParse_AMisspelledRowGetsAShortErrorWithTheNearestName(t *testing.T) {
+	for typed, meant := range map[string]string{"fualts": "faults", "fault": "faults", "idle-client": "idle-clients"} {
+		_, err := parse([]string{"--rows", "publish-1k," + typed}, io.Discard)
+		if err == nil || !strings.Contains(err.Error(), `did you mean "`+meant+`"`) || len(err.Error()) > 200 {
+			t.Errorf("%s: got %v", typed, err)
+		}
+	}
+}
+
 func TestParse_TailStandsForTheRowsOfTheLongRun(t *testing.T) {
 	cfg, err := parse([]string{"--rows", "tail,publish-1k"}, io.Discard)
 	if err != nil {

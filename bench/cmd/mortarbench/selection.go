@@ -3,12 +3,14 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/bench"
 	"github.com/mortarmq/mortarmq/bench/peers"
+	"github.com/mortarmq/mortarmq/internal/spelling"
 )
 
 var (
@@ -56,6 +58,9 @@ func (s *selection) apply(cfg *bench.Config) error {
 	if s.rows != "" {
 		v.Rows = chooseRows(s.rows)
 	}
+	if err := checkRows(v.Rows); err != nil {
+		return err
+	}
 	if s.given["rounds"] {
 		v.Rounds = cfg.Rounds
 	}
@@ -94,29 +99,45 @@ func (s *selection) apply(cfg *bench.Config) error {
 	return nil
 }
 
+// rowSets are the names that stand for several rows.
+var rowSets = map[string]func() []string{
+	"all":      bench.VersusRows,
+	"deployed": bench.DeployedRows,
+	"failover": bench.FailoverRows,
+	"faults":   func() []string { return append(bench.FaultRows(), bench.FailoverRows()...) },
+	"headline": bench.HeadlineRows,
+	"links":    bench.LinkRows,
+	"steady":   bench.SteadyRows,
+	"tail":     bench.TailRows,
+}
+
 // chooseRows splits a list of rows, and expands the names that stand for several.
 func chooseRows(text string) (rows []string) {
 	for name := range strings.SplitSeq(text, ",") {
-		switch name {
-		case "all":
-			rows = append(rows, bench.VersusRows()...)
-		case "deployed":
-			rows = append(rows, bench.DeployedRows()...)
-		case "faults":
-			rows = append(rows, bench.FaultRows()...)
-		case "headline":
-			rows = append(rows, bench.HeadlineRows()...)
-		case "links":
-			rows = append(rows, bench.LinkRows()...)
-		case "steady":
-			rows = append(rows, bench.SteadyRows()...)
-		case "tail":
-			rows = append(rows, bench.TailRows()...)
-		default:
+		if set := rowSets[name]; set != nil {
+			rows = append(rows, set()...)
+		} else {
 			rows = append(rows, matchRows(name)...)
 		}
 	}
 	return rows
+}
+
+// checkRows returns an error for the first name that is not a row, with the name that is closest to it.
+func checkRows(rows []string) error {
+	known := append(bench.VersusRows(), bench.Jobs)
+	sets := slices.Sorted(maps.Keys(rowSets))
+	for _, name := range rows {
+		if slices.Contains(known, name) {
+			continue
+		}
+		problem := fmt.Sprintf("unknown row %q", name)
+		if near := spelling.Suggest(name, append(sets, known...)); near != "" {
+			problem += fmt.Sprintf(" (did you mean %q?)", near)
+		}
+		return fmt.Errorf("%s\nuse %s, or a row from make bench ARGS=--list", problem, strings.Join(sets, ", "))
+	}
+	return nil
 }
 
 // matchRows returns the rows that match a pattern. If there are none, it returns the pattern, for validation to report.

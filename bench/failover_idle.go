@@ -1,0 +1,104 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/clientapp"
+)
+
+const (
+	idleClientsRow = "idle-clients"
+	idleClients    = 10_000
+	// crowdProcesses share the clients, so that none needs more open files than the leader.
+	crowdProcesses = 4
+	// idleSettleTime outlasts the connection that a client keeps for 10 s after its last request.
+	idleSettleTime = 12 * time.Second
+
+	// The figures of the row, in Sample.Values.
+	idleCPUKey       = "cpu_ms_per_second"
+	idleMemoryKey    = "memory_mb"
+	idleRecoveredKey = "recovered_ms"
+)
+
+func idleClientRow() *row {
+	return &row{name: idleClientsRow, title: "10,000 idle clients", trial: measureIdleClients,
+		figures: []figure{
+			{"CPU ms/s", value(idleCPUKey), lower},
+			{"Memory, MB", value(idleMemoryKey), lower},
+			{"All back, ms", value(idleRecoveredKey), lower},
+		},
+		// A turn is a multiple of the consumers' heartbeat interval.
+		systems: []string{mortardName}, defaultRounds: 1, turnLength: 9 * time.Second, extra: true}
+}
+
+// measureIdleClients measures what idle consumers cost a cluster, and how soon all of them have a message that is sent
+// when the leader falls silent.
+func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
+	return e.withAppCluster(ctx, time.Second, func(c *appCluster) error {
+		clients, settleTime := cmp.Or(e.r.cfg.Versus.testClients, idleClients), idleSettleTime
+		if clients != idleClients {
+			settleTime = 0
+		}
+		stream, crowds, err := c.startCrowds(ctx, clients)
+		if err != nil {
+			return err
+		}
+		if err := sleepFor(ctx, settleTime); err != nil {
+			return err
+		}
+		s.Values, err = c.measureCost(ctx, e.r.cfg.Duration)
+		if err != nil {
+			return err
+		}
+		if err := c.loseLeader(ctx, syscall.SIGSTOP); err != nil {
+			return err
+		}
+		recovered, err := roundTrip(ctx, stream, crowds...)
+		if err != nil {
+			return err
+		}
+		elections, err := c.elections(ctx)
+		s.Values[idleRecoveredKey], s.Values[electionsKey] = milliseconds(recovered), float64(elections)
+		return err
+	})
+}
+
+// startCrowds returns when so many consumers have the first message of the stream.
+func (c *appCluster) startCrowds(ctx context.Context, clients int) (*clientapp.Stream, []*clientapp.App, error) {
+	spec := clientapp.Spec{Addrs: c.addrs(clientapp.Go), Topic: topicName, Clients: clients / crowdProcesses}
+	if err := c.createTopic(ctx, spec.Topic); err != nil {
+		return nil, nil, err
+	}
+	producer, err := c.startApp(clientapp.Go, clientapp.Producer, spec)
+	if err != nil {
+		return nil, nil, err
+	}
+	crowds := make([]*clientapp.App, crowdProcesses)
+	for i := range crowds {
+		spec.Group = fmt.Sprint(groupName, i)
+		crowds[i], err = c.startApp(clientapp.Go, clientapp.Crowd, spec)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	stream := clientapp.NewStream(producer.Send, 0)
+	_, err = roundTrip(ctx, stream, crowds...)
+	return stream, crowds, err
+}
+
+// measureCost returns the CPU time of all nodes during a period, and their resident memory at its end.
+func (c *appCluster) measureCost(ctx context.Context, period time.Duration) (map[string]float64, error) {
+	pids := mortardCluster{&mortardServer{byID: c.nodes}}.Brokers()
+	used, err := cpuDuring(pids, func() error { return sleepFor(ctx, period) })
+	if err != nil {
+		return nil, err
+	}
+	usage, err := sumUsage(pids)
+	return map[string]float64{
+		idleCPUKey: milliseconds(used.total) / period.Seconds(), idleMemoryKey: float64(usage.RSS) / 1e6,
+	}, err
+}
