@@ -76,20 +76,24 @@
 // Each Producer, Consumer and Reader has its own connection. The Client has one more for requests such as Declare,
 // and up to eight for PublishOnce and Cancel. It closes those when idle.
 //
+// In a cluster, a Client that is in use also keeps one connection to a node that does not lead, which reports each
+// election. The client then goes to the new leader without a backoff, even if the old one has vanished silently.
+//
 // When a connection breaks, the client tries each node once, starting with the last known leader. A follower redirects
 // it to the leader. Between rounds it backs off from 500 ms to 30 s, or from 200 ms to 1 s during an election; see
 // [WithBackoff]. A Producer then resends, and a Consumer rejoins as the same member, so a failover shows only as
 // latency. Messages that the Consumer had not acknowledged are redelivered. If no node accepts the token or the
 // protocol version, the Producer or Consumer ends with that error.
 //
-// If the leader has lost its majority or has not responded for 2.5 s, the client checks the other nodes in the
+// If the leader has lost its majority or has not responded for 2.5 s, the client also checks the other nodes in the
 // background. It switches only if one of them leads, so consumers keep receiving committed messages otherwise. A single
 // address is dialed again for this check, because it may be a load balancer.
 //
 // The client prefers the addresses given to Dial, because an advertised address may reach an unrelated broker, for
 // example behind forwarded ports. It tries another address only if every given node names it as the leader, or if
 // nodes have named it for 3 s and no given node leads. With three or more given addresses, a loopback address is tried
-// only in the first case. A node with a different cluster id is rejected.
+// only in the first case. With fewer, it also uses the other advertised addresses once it has reached a node at its
+// own. A node with a different cluster id is rejected.
 //
 // After each reconnect, a Producer or Consumer checks that its topic is still the same. If the topic was deleted or
 // replaced, for example by a restore, it ends with [ErrUnknownTopic].

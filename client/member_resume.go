@@ -31,9 +31,9 @@ type leaseResumption struct {
 
 // shouldResume reports whether to keep the started deliveries after connection l has ended with cause.
 //
-// An ordinary member keeps them only after a redirect, because the broker counts any other lost connection as a failed
-// attempt. It does so even while closing, since its handlers may still be running. A gateway's lost connection uses no
-// attempt, so a gateway in a cluster keeps them whatever the cause, unless it is closing.
+// An ordinary member keeps them only if the leader has changed, because the broker counts any other lost connection as
+// a failed attempt. It does so even while closing, since its handlers may still be running. A gateway's lost connection
+// uses no attempt, so a gateway in a cluster keeps them whatever the cause, unless it is closing.
 func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 	switch {
 	case !mb.resumption.brokerSupportsResume || mb.slotAccount == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
@@ -42,7 +42,7 @@ func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 		// Only a cluster has FeatureTransfer. The gateway of a standalone broker ends together with the broker.
 		return l.BrokerInfo.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
 	default:
-		return link.IsRedirect(cause)
+		return link.IsLeaderChange(cause)
 	}
 }
 

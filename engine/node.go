@@ -122,6 +122,7 @@ type Node struct {
 	refusalWatchdog     shardRefusalWatchdog
 	fitness             leaderFitness
 	loopProgressCounter loopwatch.Pulse
+	announcer           *leaderAnnouncer
 
 	// The rest belongs to the control loop.
 	clientAddrsByNode   map[replica.NodeID]*nodeClientAddress
@@ -269,6 +270,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	slices.Sort(n.cluster.Nodes)
 	n.followerReadState.init(&o, n.now())
+	n.announcer = newLeaderAnnouncer(o.Self, cmp.Or(o.Lease, replica.DefaultLease))
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.clusterTimekeeper = newClusterTimekeeper(&n.opts, &n.cluster, n.log)
@@ -446,6 +448,7 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 	now := n.now()
 	switch ev.kind {
 	case nodeEventPeerMessage:
+		n.announcer.onPeerMessage(now, ev.from)
 		n.stateMachine.Receive(now, ev.from, *ev.message)
 	case nodeEventPeerConnected:
 		n.stateMachine.Connected(now, ev.from)
@@ -659,9 +662,11 @@ func (n *Node) publishNodeStatus() {
 	if h := n.clientAddrsByNode[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
-	if h := n.clientAddrsByNode[n.stateMachine.AnnouncedLeader(n.now())]; h != nil {
+	announced := n.stateMachine.AnnouncedLeader(n.now())
+	if h := n.clientAddrsByNode[announced]; h != nil {
 		st.ReferralName, st.ReferralAddr = h.name, h.addr
 	}
+	n.announcer.update(n.now(), announced, &st)
 	st.CatchupStalled = n.logStates.any((*logState).isCatchupStalled)
 	st.ReopenAwaitsWrite = st.Stalled && n.reopener.awaitsWrite()
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))

@@ -31,6 +31,7 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 		}
 	}
 	n.clientAddrsByNode = hints
+	n.announcer.setAddrs(nodes)
 	n.followerReadState.deliveryReplicaState.Addrs.Store(&addrs)
 }
 

@@ -49,6 +49,7 @@ var opNames = [...]string{
 	OpCancel:     "CANCEL",
 	OpDelayed:    "DELAYED",
 	OpCancelled:  "CANCELLED",
+	OpWatch:      "WATCH",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

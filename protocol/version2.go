@@ -36,8 +36,9 @@ const (
 	OpCancel
 	OpDelayed
 	OpCancelled
+	OpWatch
 
-	lastOpV2 = OpCancelled
+	lastOpV2 = OpWatch
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -80,14 +81,24 @@ type ConnectResult struct {
 	FeatureLevel uint16
 	// ClusterID is zero if the broker has none yet.
 	ClusterID [16]byte
+	// Leadership is present if Features has FeatureWatch, and nil otherwise.
+	Leadership *Leadership
 }
 
 // AppendOK appends the whole OK frame.
 func (m *ConnectResult) AppendOK(dst []byte) []byte {
-	dst = appendOKHeader(dst, OpConnect, 4+2+len(m.ClusterID))
+	size := 4 + 2 + len(m.ClusterID)
+	if m.Leadership != nil {
+		size += m.Leadership.size()
+	}
+	dst = appendOKHeader(dst, OpConnect, size)
 	dst = be.AppendUint32(dst, uint32(m.Features))
 	dst = be.AppendUint16(dst, m.FeatureLevel)
-	return append(dst, m.ClusterID[:]...)
+	dst = append(dst, m.ClusterID[:]...)
+	if m.Leadership != nil {
+		dst = m.Leadership.appendFields(dst)
+	}
+	return dst
 }
 
 // Decode reads the result. It ignores trailing bytes, so that a later broker can add fields.
@@ -96,6 +107,11 @@ func (m *ConnectResult) Decode(result []byte) error {
 	m.Features = Features(r.u32("features"))
 	m.FeatureLevel = r.u16("feature_level")
 	copy(m.ClusterID[:], r.bytes("cluster_id", len(m.ClusterID), 0, len(m.ClusterID), 0))
+	m.Leadership = nil
+	if m.Features.Has(FeatureWatch) {
+		m.Leadership = new(Leadership)
+		m.Leadership.readFields(&r)
+	}
 	r.rest()
 	return r.end()
 }

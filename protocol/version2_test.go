@@ -27,7 +27,7 @@ var frozenV2 = []struct {
 	{&Fetch{0x01020304, UnknownIncarnation, 5, FetchFromTime, u1, 1 << 20, 500, NodeLeading, false},
 		"0000001e 13 01020304 ffffffffffffffff 0005 01 1112131415161718 00100000 01f4"},
 	{&Records{0x01020304, 5, []byte("r")}, "00000008 14 01020304 0005 72"},
-	{&ConnectResult{FeaturePublishBatch | FeatureFetch, 2, [16]byte{0: 0xaa, 15: 0xbb}},
+	{&ConnectResult{FeaturePublishBatch | FeatureFetch, 2, [16]byte{0: 0xaa, 15: 0xbb}, nil},
 		"0000001c 09 01 00000016 00000005 0002 aa0000000000000000000000000000bb"},
 	{&AckRangesResult{9}, "0000000a 09 12 00000004 00000009"},
 	{&FetchResult{u1, u2, u3, u4, u5},

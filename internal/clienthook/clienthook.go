@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/leaderfeed"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -37,6 +38,14 @@ var FirstPartitionCount func(ctx context.Context, client any, topic string, curr
 // FileTokens returns a client.Option that is client.WithTokenFile for a file that the caller reads. All clients that
 // get the option share what they learn about its tokens.
 var FileTokens func(path string, read func() string) (option any)
+
+// LocalLeaders returns a client.Option for a client that runs within a node. It then hears of that cluster's leaders
+// from feed, which may be nil, instead of watching over a connection.
+var LocalLeaders func(feed *leaderfeed.Feed) (option any)
+
+// IsWatchDial reports whether a dialer has been given ctx for the connection that watches for a new leader. The client
+// works without that connection.
+var IsWatchDial func(ctx context.Context) bool
 
 // PublishDenial asks through a *client.Client whether its user may publish to a topic, without publishing. It returns
 // the broker's ErrAccessDenied, or nil if the user may or that cannot be determined.

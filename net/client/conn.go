@@ -102,6 +102,8 @@ type conn struct {
 	responseObservers   responseObservers
 	usedTopics          usedTopicSet
 	lastPublish         lastPublishMarker
+	watch               pendingWatch
+	isWatcher           atomic.Bool // the connection serves only to watch; see watcherSet
 
 	// directWritesAllowed is set in phaseOpen, when any goroutine that flushes may write to the socket; see
 	// tryDirectWrite. writeMu is held while bytes are removed from the queue, and is locked before mu. It also guards

@@ -56,7 +56,7 @@ type loginInfo struct {
 type connRegistry struct {
 	mu  sync.Mutex
 	all map[*conn]struct{}
-	// byTransport counts the elements of all.
+	// byTransport counts the elements of all, except the watchers.
 	byTransport map[string]int64
 	// localDials tracks the in-process connections that are waiting for an event loop to accept them.
 	localDials detach.Group
@@ -78,6 +78,18 @@ func (r *connRegistry) remove(c *conn) {
 	if _, ok := r.all[c]; ok {
 		delete(r.all, c)
 		r.byTransport[c.transport]--
+	}
+}
+
+// setWatcher changes c.isWatcher, which must have the other value. c is in the registry.
+func (r *connRegistry) setWatcher(c *conn, isWatcher bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c.isWatcher.Store(isWatcher)
+	if isWatcher {
+		r.byTransport[c.transport]--
+	} else {
+		r.byTransport[c.transport]++
 	}
 }
 
@@ -108,7 +120,7 @@ func (c *conn) String() string {
 }
 
 // OpenConnections counts the connections to the client port and to the WebSocket port. Unlike Stats, it leaves out
-// those from within the process. Any goroutine.
+// those from within the process. Both leave out watchers. Any goroutine.
 func (s *Server) OpenConnections() (native, webSocket int64) {
 	s.registry.mu.Lock()
 	defer s.registry.mu.Unlock()
@@ -116,9 +128,11 @@ func (s *Server) OpenConnections() (native, webSocket int64) {
 	return n[transportTCP] + n[transportTLS], n[transportWS] + n[transportWSS]
 }
 
-// Connections lists the open connections, oldest first. It does not involve the event loops. Any goroutine.
+// Connections lists the open connections except the watchers, oldest first. It does not involve the event loops. Any
+// goroutine.
 func (s *Server) Connections() []Connection {
-	conns, now := s.registry.list(), s.now()
+	conns := slices.DeleteFunc(s.registry.list(), func(c *conn) bool { return c.isWatcher.Load() })
+	now := s.now()
 	list := make([]Connection, len(conns))
 	for i, c := range conns {
 		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.openedAt, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}

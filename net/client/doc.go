@@ -33,6 +33,9 @@
 // that is ready earlier waits in a ring of slots (responses.go). Pushes (MSG, NOTICE) are queued at once, except that
 // the messages of a subscription wait for the response to its SUB (pendingsubs.go).
 //
+// A WATCH waits on its loop until the node learns of a new leader (watch.go). A connection that does nothing else is a
+// watcher: it is not listed as a client, and gives up its place to any new connection when the port is full.
+//
 // # Access
 //
 // The loop checks every request against the connection's grants before the engine sees it (grants.go; the rules are in

@@ -13,10 +13,11 @@ const (
 	evictionCloseTimeout = time.Second
 )
 
-// evictUnauthenticated closes a connection that has not authenticated, to make space for a new one. It reports whether
-// it has taken a slot for the new connection.
-func (s *Server) evictUnauthenticated() bool {
-	if s.connLimit.unauthenticatedConns.Len() < minConnsBeforeEviction || !s.connLimit.unauthenticatedConns.Evict() {
+// evictForNewConn closes a watcher or else a connection that has not authenticated, to make space for a new one. It
+// reports whether it has taken a slot for the new connection.
+func (s *Server) evictForNewConn() bool {
+	unauthenticated := &s.connLimit.unauthenticatedConns
+	if !s.watchers.evictOne() && (unauthenticated.Len() < minConnsBeforeEviction || !unauthenticated.Evict()) {
 		return false
 	}
 	timeout := time.NewTimer(evictionCloseTimeout)

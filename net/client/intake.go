@@ -329,6 +329,8 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (ke
 		c.handleIdentify(payload)
 	case protocol.OpReauth:
 		c.handleReauth(payload)
+	case protocol.OpWatch:
+		c.handleWatch(payload)
 	case protocol.OpErr:
 		c.logClientError(payload)
 	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,
@@ -469,12 +471,14 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 func (c *conn) markKnownToEngine() {
 	if !c.knownToEngine {
 		c.knownToEngine = true
+		c.setWatcher(false)
 	}
 }
 
-// interruptPulls ends the unanswered PULLs, at most once each, because a later request has arrived. It does not check
-// whether they are waiting yet, since a PULL may still be on its way to its delivery loop.
+// interruptPulls ends a waiting WATCH and the unanswered PULLs, at most once each, because a later request has arrived.
+// It does not check whether PULLs are waiting yet, since one may still be on its way to its delivery loop.
 func (c *conn) interruptPulls() {
+	c.endWatch()
 	if !c.hasPulled || c.interruptedPullsBefore == c.lastPullRequest+1 || c.nextRequestToAnswer.Load() > c.lastPullRequest {
 		return
 	}

@@ -95,11 +95,11 @@ func (o *Options) maxConnsForDescriptors(descriptors int) int {
 // usesRelays reports whether connections may need relays, as WebSockets do.
 func (o *Options) usesRelays() bool { return o.WSAddr != "" }
 
-// admitConnection takes a slot for a new connection, evicting an unauthenticated one if necessary. If the limit is
+// admitConnection takes a slot for a new connection, evicting another if necessary. If the limit is
 // reached or memory is full, it returns the error text for the client instead.
 func (s *Server) admitConnection(memory *headroom.Connections) (refusal string) {
 	lacksMemory := memory.Full()
-	if (!lacksMemory && s.tryTakeConnSlot()) || s.evictUnauthenticated() {
+	if (!lacksMemory && s.tryTakeConnSlot()) || s.evictForNewConn() {
 		s.acceptedConns.Add(1)
 		return ""
 	}
@@ -113,13 +113,18 @@ func (s *Server) admitConnection(memory *headroom.Connections) (refusal string) 
 	return s.connLimit.refusalText()
 }
 
-// tryTakeConnSlot counts a connection unless that would exceed the limit. freeConnLimitSlot undoes it.
-func (s *Server) tryTakeConnSlot() bool {
+// availableConnLimit returns the connection limit, less what the second ends of local connections take.
+func (s *Server) availableConnLimit() int64 {
 	limit := s.connLimit.maxConns.Load()
 	if !s.opts.usesRelays() { // otherwise every connection is budgeted with enough descriptors
 		limit -= s.connLimit.localConns.Load()
 	}
-	if s.openConnCount.Add(1) > limit {
+	return limit
+}
+
+// tryTakeConnSlot counts a connection unless that would exceed the limit. freeConnLimitSlot undoes it.
+func (s *Server) tryTakeConnSlot() bool {
+	if s.openConnCount.Add(1) > s.availableConnLimit() {
 		s.openConnCount.Add(-1)
 		return false
 	}

@@ -255,8 +255,8 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 	return gnet.None
 }
 
-// serviceConn retries c's waiting publish, submits its validated requests, writes its output and schedules its timer.
-// It returns false if c must be destroyed.
+// serviceConn retries c's waiting publish, submits its validated requests, ends its WATCH if that is due, writes its
+// output and schedules its timer. It returns false if c must be destroyed.
 func (l *loop) serviceConn(c *conn) bool {
 	if c.memoryWait != nil && !c.memoryWait.retry() {
 		return false
@@ -267,6 +267,7 @@ func (l *loop) serviceConn(c *conn) bool {
 			l.flushIngress()
 		}
 	}
+	c.endWatchIfDue()
 	if c.evicted.Load() || !c.writeAndAdvanceClose() {
 		return false
 	}
@@ -336,6 +337,7 @@ func (l *loop) destroyHalfClosedConns() {
 func (l *loop) removeConn(c *conn) {
 	l.connCount--
 	l.srv.connsOnLoops.Add(-1)
+	c.setWatcher(false)
 	l.srv.registry.remove(c)
 	l.srv.connLimit.unauthenticatedConns.Remove(c.evictionHandle())
 	if c.transport == transportHTTP || c.transport == transportRocketMQ || c.transport == transportKafka {

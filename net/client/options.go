@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
+	"github.com/mortarmq/mortarmq/internal/leaderfeed"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -60,6 +61,8 @@ type Options struct {
 	// Clustered says that other nodes can take over from this one. Shutdown then ends each consumer's connection with
 	// a redirect, which tells the consumer that it may resume its leases at the next leader.
 	Clustered bool
+	// Leaders is what a cluster node knows of its leader, for WATCH. It is nil on a standalone broker.
+	Leaders *leaderfeed.Feed
 	// Loops is the number of event loops, default 1.
 	Loops int
 	// TLS, if set, enables TLS on the port. The event loops encrypt and decrypt.

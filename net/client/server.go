@@ -37,6 +37,7 @@ type Server struct {
 	access                *access.Controller
 	topics                TopicResolver // the handler, if it is one
 	registry              connRegistry
+	watchers              watcherSet
 	statsRequestsInFlight atomic.Int32 // in progress
 	kafkaLinksInFlight    atomic.Int32
 	localDialMu           sync.RWMutex // read-locked while LocalDialer adds a connection
@@ -83,9 +84,10 @@ type Server struct {
 	suppressedWarnings atomic.Uint64
 }
 
-// Stats holds counters since the start. Connections, PartialBytes and OwnedBytes are current values.
+// Stats holds counters since the start. Connections, Watchers, PartialBytes and OwnedBytes are current values.
 type Stats struct {
-	Connections  int64
+	Connections  int64 // without Watchers
+	Watchers     int64 // connections that only wait for a new leader
 	Accepted     uint64
 	Rejected     uint64 // beyond MaxConnections
 	AuthFailures uint64
@@ -180,6 +182,9 @@ func (s *Server) Start(ctx context.Context) error {
 	go s.accept()
 	s.tickerDone.Add(1)
 	go s.runTicks()
+	if s.opts.Leaders != nil {
+		s.tickerDone.Go(s.announceLeaders)
+	}
 	return nil
 }
 
@@ -189,8 +194,10 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 // Stats returns the current counters. Any goroutine.
 func (s *Server) Stats() Stats {
 	copied, borrowed, file := s.sentBytes.copied.Load(), s.sentBytes.borrowed.Load(), s.sentBytes.file.Load()
+	watchers := int64(s.watchers.count())
 	return Stats{
-		Connections:  s.openConnCount.Load(),
+		Connections:  max(s.openConnCount.Load()-watchers, 0),
+		Watchers:     watchers,
 		Accepted:     s.acceptedConns.Load(),
 		Rejected:     s.rejectedConns.Load(),
 		AuthFailures: s.authFailures.Load(),

@@ -50,6 +50,9 @@ func (c *conn) nextDeadline() time.Duration {
 	case phaseDenied, phaseClosing, phaseLinger:
 		due = c.phaseDeadline
 	}
+	if c.watch.waiting.Load() {
+		due = min(due, c.watch.deadline)
+	}
 	if c.partialFrame.inProgress() {
 		due = min(due, c.partialFrameSince+c.timeout(o.HalfFrame))
 	}

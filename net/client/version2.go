@@ -44,6 +44,10 @@ func (c *conn) connectOKFrame() []byte {
 	if c.grants != nil && c.grants.expiry.deadline != never {
 		result.Features |= protocol.FeatureReauth
 	}
+	if c.srv.opts.Leaders != nil {
+		result.Features |= protocol.FeatureWatch
+		result.Leadership = new(c.srv.leadership())
+	}
 	return result.AppendOK(nil)
 }
 

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"net"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/leaderfeed"
 )
 
 // TLSSource returns the TLS configuration for a new connection. A nil result is the default configuration.
@@ -30,6 +32,9 @@ type Config struct {
 	ClusterID              [16]byte  // the only cluster id to accept; zero accepts any
 	// the client port that an error suggests if an address turns out to be an admin port
 	DefaultPort string
+	// LocalLeaders, unless nil, is from the node in whose process the client runs. A Link to that node's cluster uses
+	// it in place of a watch connection.
+	LocalLeaders *leaderfeed.Feed
 }
 
 const (

@@ -37,8 +37,10 @@ type Conn struct {
 	sentAt                 atomic.Int64 // time of the first send after receivedAt; older if there was none
 	abortErr               atomic.Pointer[error]
 	leaderCheck            leaderCheck
+	tracker                *leaderTracker               // the Link's
 	renewal                atomic.Pointer[tokenRenewal] // nil unless the login expires and has a token source
 	tokenExpiry            time.Time                    // when CONNECT's token expires; zero if it is not renewed
+	connectRoundTrip       time.Duration                // how long the response to CONNECT took
 	defaultPort            string                       // a copy of Config.DefaultPort
 	// MarkReady tells the Link that the node is serving the session, so that the Link can log the end of an outage. The
 	// session calls it on the goroutine that runs Session.Serve.
@@ -57,12 +59,32 @@ func (c *Conn) Close() {
 	if r := c.renewal.Load(); r != nil {
 		r.stop()
 	}
+	if c.tracker != nil {
+		c.tracker.onClosed(c)
+	}
 }
 
 // Abort closes the connection and makes its reader fail with err.
 func (c *Conn) Abort(err error) {
 	c.abortErr.CompareAndSwap(nil, &err)
 	c.Close()
+}
+
+// abortOnceSilent calls Abort when nothing has been received for the duration grace, but no later than maxDrainTime from
+// now. Until then the reader still gets the responses that were on their way.
+func (c *Conn) abortOnceSilent(grace time.Duration, err error) {
+	deadline, receivedAt := time.Now().Add(maxDrainTime), c.receivedAt.Load()
+	var check func()
+	check = func() {
+		previous := receivedAt
+		receivedAt = c.receivedAt.Load()
+		if receivedAt == previous || !time.Now().Before(deadline) {
+			c.Abort(err)
+		} else {
+			time.AfterFunc(grace, check)
+		}
+	}
+	time.AfterFunc(grace, check)
 }
 
 // MarkSent notes that a request is about to be sent.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -74,6 +73,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ln.ctx, cancel)()
+	defer ln.watch.hold()()
 	deadline := time.Now().Add(CallTimeout)
 	search := ln.newSearch()
 	var failures bestCallFailure
@@ -130,7 +130,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		if time.Now().Add(pause).After(deadline) {
 			return nil, failures.bestErr
 		}
-		if ctxErr := ctxtime.Sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
+		if _, ctxErr := search.sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
 			return nil, WithLastError(ctxErr, failures.bestErr)
 		}
 	}
@@ -142,12 +142,10 @@ func (ln *Link) tryCall(
 	ctx context.Context, conn **Conn, search *nodeSearch, request func(*Conn) ([]byte, error),
 ) (result []byte, addr string, err error) {
 	if *conn == nil {
-		addr = search.nextOrRestart()
-		opened, err := ln.Open(ctx, addr, search.attemptTimeout())
+		*conn, addr, err = search.open(ctx)
 		if err != nil {
 			return nil, addr, err
 		}
-		*conn = opened
 	}
 	used := *conn
 	stop := context.AfterFunc(ctx, used.Close)

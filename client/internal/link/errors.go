@@ -42,6 +42,13 @@ func IsRedirect(err error) bool {
 	return ok && (code == protocol.CodeStaleLeaderEpoch || code == protocol.CodeCatchupRequired)
 }
 
+// errLeaderReplaced ends a connection to a node that was replaced as the leader, and has not said so itself. Unlike a
+// redirect, it leaves the outcome of the requests in flight unknown.
+var errLeaderReplaced = errors.New("another node has been elected leader")
+
+// IsLeaderChange reports whether a connection ended with err because its node no longer leads.
+func IsLeaderChange(err error) bool { return IsRedirect(err) || errors.Is(err, errLeaderReplaced) }
+
 // IsNoQuorum reports whether code comes from a leader that has lost its followers. Either they are down, or it is
 // isolated and another node leads.
 func IsNoQuorum(code protocol.ErrorCode) bool {

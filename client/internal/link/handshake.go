@@ -30,15 +30,17 @@ const maxKeyFetchRetries = 5
 func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(caller, timeout)
 	defer cancel()
-	conn, err := connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
+	conn, err := ln.connect(ctx, addr, timeout, protocol.WireVersion2, token)
 	for i := 0; i < maxKeyFetchRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
-		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
+		conn, err = ln.connect(ctx, addr, timeout, protocol.WireVersion2, token)
 	}
 	if errors.Is(err, protocol.CodeUnsupportedVersion) {
-		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion, token)
+		conn, err = ln.connect(ctx, addr, timeout, protocol.WireVersion, token)
 	}
 	if err == nil {
 		if err = ln.Nodes.checkCluster(conn); err == nil {
+			ln.leaders.onOpened(conn)
+			ln.watch.startIfNeeded()
 			return conn, nil
 		}
 		conn.Close()
@@ -54,9 +56,10 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 }
 
 // connect opens one connection with the given protocol version.
-func connect(
-	ctx context.Context, cfg *Config, addr string, timeout time.Duration, version uint8, token []byte,
+func (ln *Link) connect(
+	ctx context.Context, addr string, timeout time.Duration, version uint8, token []byte,
 ) (*Conn, error) {
+	cfg := &ln.cfg
 	nc, err := cfg.Dial(ctx, "tcp", addr)
 	if err == nil && cfg.TLS != nil {
 		nc, err = handshakeTLS(ctx, cfg.TLS, nc, addr)
@@ -66,13 +69,16 @@ func connect(
 	}
 	conn := &Conn{
 		netConn: nc, Addr: addr, ReadTimeout: timeout, smallBuffers: cfg.UseSmallBuffers, defaultPort: cfg.DefaultPort,
+		tracker: &ln.leaders,
 	}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.ShowPlacementsAsTopics && version == protocol.WireVersion2 {
 		request.Flags = protocol.ConnectFlagRoutes
 	}
+	sentAt := time.Now()
 	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
+	conn.connectRoundTrip = time.Since(sentAt)
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
 	conn.IsProtocolV2 = version == protocol.WireVersion2 && len(result) > 0
 	if conn.IsProtocolV2 && err == nil {

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -82,14 +81,21 @@ func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 // session would need its own scan, and an idle session would not notice the new leader for a long time.
 func (ln *Link) disconnectNode(conn *Conn, why error) {
 	conn.Abort(why)
-	node := conn.RemoteAddr()
 	ln.leaderScanner.sessionConns.Range(func(other, _ any) bool {
-		if other := other.(*Conn); other.RemoteAddr() == node {
+		if other := other.(*Conn); other.mayBeSameNode(conn) {
 			other.Abort(why)
 		}
 		return true
 	})
 	ln.closeIdleConns() // a former leader would still respond to lookups on them
+}
+
+// mayBeSameNode compares the nodes' ids or, for older nodes, their addresses.
+func (c *Conn) mayBeSameNode(other *Conn) bool {
+	if ours, theirs := c.BrokerInfo.Leadership, other.BrokerInfo.Leadership; ours != nil && theirs != nil {
+		return ours.NodeID == theirs.NodeID
+	}
+	return c.RemoteAddr() == other.RemoteAddr()
 }
 
 // ScanWhileOverdue looks for another leader while the response to one blocking request on conn is overdue. It replaces
@@ -130,10 +136,8 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 		search.triedAddrs = append(search.triedAddrs, conn.Addr)
 	}
 	for addr := search.nextAddr(); addr != "" && ln.ctx.Err() == nil; addr = search.nextAddr() {
-		remote, err := ln.probeLeader(addr, search.attemptTimeout())
-		// Behind a load balancer, different nodes have the same remote address. A leader at conn's remote address
-		// therefore counts as another node only if conn's own node fails the leader check.
-		if err == nil && (remote != conn.RemoteAddr() || (why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx))) {
+		leader, err := ln.probeLeader(addr, search.attemptTimeout())
+		if err == nil && ln.isOtherNode(leader, conn, why) {
 			search.recordSuccess()
 			return addr
 		}
@@ -142,28 +146,41 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 	return ""
 }
 
-// probeLeader returns a nil error if the node at addr leads. remote is its address after name resolution.
-func (ln *Link) probeLeader(addr string, timeout time.Duration) (remote string, err error) {
+// isOtherNode reports whether the leader that a probe has reached is another node than that of conn.
+func (ln *Link) isOtherNode(leader, conn *Conn, why scanReason) bool {
+	if theirs, ours := leader.BrokerInfo.Leadership, conn.BrokerInfo.Leadership; theirs != nil && ours != nil {
+		return theirs.NodeID != ours.NodeID || leader.BrokerInfo.ClusterID != conn.BrokerInfo.ClusterID
+	}
+	// Older nodes do not say which they are, and behind a load balancer all have the same remote address. A leader at
+	// conn's remote address therefore counts as another node only if conn's own node fails the leader check.
+	return leader.RemoteAddr() != conn.RemoteAddr() || (why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx))
+}
+
+// probeLeader returns a nil error if the node at addr leads. The connection that it returns is closed.
+func (ln *Link) probeLeader(addr string, timeout time.Duration) (*Conn, error) {
 	conn, err := ln.Open(ln.ctx, addr, timeout)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ln.ctx, conn.Close)
 	defer stop()
 	conn.ReadTimeout = timeout
-	return conn.RemoteAddr(), conn.CheckLeader()
+	return conn, conn.CheckLeader()
 }
 
-// ReconnectWhenLeaderFound looks for a leader at the given interval while a session uses a node that does not lead.
-// When it finds one, it aborts conn and cancels the returned context, both with ErrReconnect. Call it from
-// Session.Serve.
+// ReconnectWhenLeaderFound looks for a leader at the given interval, and after each election, while a session uses a
+// node that does not lead. When it finds one, it aborts conn and cancels the returned context, both with ErrReconnect.
+// Call it from Session.Serve.
 func (ln *Link) ReconnectWhenLeaderFound(
 	ctx context.Context, conn *Conn, every time.Duration,
 ) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ln.wg.Go(func() {
-		for search := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; search.endPass() {
+		for search := ln.newSearch(); ; search.endPass() {
+			if _, err := search.sleep(ctx, every); err != nil {
+				return
+			}
 			for addr := search.nextAddr(); addr != "" && ctx.Err() == nil; addr = search.nextAddr() {
 				_, err := ln.probeLeader(addr, search.attemptTimeout())
 				if err == nil {

@@ -3,6 +3,11 @@
 //
 // Link.Call sends single requests over a shared control connection. Longer work implements Session and gets a
 // connection of its own, a Conn, which it reads itself and usually writes through an Outbox.
+//
+// A leader whose host vanishes sends nothing more. So while a Link is in use, it keeps one connection to another node,
+// which reports each election (leaderWatch). The Link then leaves the replaced leader (leaderTracker), and its searches
+// go straight to the new one (nodeSearch.open). Without that connection, as with older nodes, it asks the other nodes
+// when responses are overdue (leaderScanner). Either way it leaves a node only once another leads.
 package link
 
 import (
@@ -18,6 +23,8 @@ type Link struct {
 	cfg           Config
 	ctx           context.Context // ends with Stop
 	cancel        context.CancelFunc
+	leaders       leaderTracker
+	watch         leaderWatch
 	leaderScanner leaderScanner
 
 	mu     sync.Mutex // serializes the start of goroutines with Stop
@@ -35,6 +42,8 @@ func New(ctx context.Context, cfg Config, addrs []string) *Link {
 	ln.Nodes.addrs = addrs
 	ln.Nodes.PinClusterID(cfg.ClusterID)
 	ln.ctx, ln.cancel = context.WithCancel(ctx)
+	ln.leaders.init(&ln.Nodes)
+	ln.watch.link = ln
 	ln.controlPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, 1)}
 	ln.callPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, poolSize)}
 	return ln

@@ -26,7 +26,7 @@ const (
 func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Session, addr string, err error) {
 	*o = outageLog{startedAt: time.Now(), logged: true, nextLogAfter: FailureLogDelay}
 	text := "connection lost, reconnecting"
-	if IsRedirect(err) {
+	if IsLeaderChange(err) {
 		text = "the node is no longer the leader, searching for the new one"
 	}
 	log.WarnContext(ctx, text, append(s.LogAttrs(), "node", addr, "error", err)...)

@@ -1,6 +1,8 @@
 package link
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -18,8 +20,12 @@ const (
 // nodeSearch finds a node for one session or call. It works in passes: each pass tries every node at most once,
 // beginning with the presumed leader, and ends with a pause. It belongs to one goroutine.
 type nodeSearch struct {
+	link  *Link
 	nodes *Nodes
 	cfg   *Config
+
+	lastElection     *election // the latest one when the search last looked; the next one ends a pause
+	followedElection *election // the last one whose winner open has tried
 
 	// The state of the current pass.
 	triedAddrs        []string
@@ -34,7 +40,51 @@ type nodeSearch struct {
 	electionPauseCount int
 }
 
-func (ln *Link) newSearch() *nodeSearch { return &nodeSearch{nodes: &ln.Nodes, cfg: &ln.cfg} }
+func (ln *Link) newSearch() *nodeSearch {
+	return &nodeSearch{link: ln, nodes: &ln.Nodes, cfg: &ln.cfg, lastElection: ln.leaders.latestElection()}
+}
+
+// open makes the next attempt to connect, and returns the address that it tried. After an election it first tries the
+// winner. An election also ends an attempt that is under way, which may be waiting for a host that has vanished.
+func (s *nodeSearch) open(ctx context.Context) (conn *Conn, addr string, err error) {
+	for {
+		latest := s.link.leaders.latestElection()
+		isNews := latest != s.followedElection && latest.isRecent()
+		s.lastElection, s.followedElection = latest, latest
+		attempt, cancel := latest.untilNext(ctx)
+		if isNews {
+			conn = s.link.openWinner(attempt, latest, s.attemptTimeout())
+		}
+		if conn == nil && (!isNews || attempt.Err() == nil) {
+			addr = s.nextOrRestart()
+			conn, err = s.link.Open(attempt, addr, s.attemptTimeout())
+		}
+		cancel()
+		switch {
+		case conn != nil:
+			return conn, conn.Addr, nil
+		case ctx.Err() != nil:
+			return nil, addr, cmp.Or(err, ctx.Err())
+		case !latest.isOver():
+			return nil, addr, err
+		}
+	}
+}
+
+// sleep waits for the duration pause, and reports whether an election has cut that short.
+func (s *nodeSearch) sleep(ctx context.Context, pause time.Duration) (elected bool, err error) {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return false, ctx.Err()
+	case <-s.lastElection.over.Done():
+		s.lastElection = s.link.leaders.latestElection()
+		return true, nil
+	case <-timer.C:
+		return false, nil
+	}
+}
 
 // nextAddr returns the address of the node to try, or "" at the end of the pass.
 func (s *nodeSearch) nextAddr() string {

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -49,9 +48,9 @@ const maxUrgentPause = time.Second
 func (ln *Link) RunSession(ctx context.Context, s Session) {
 	search := ln.newSearch()
 	var outage outageLog
+	defer ln.watch.hold()()
 	for {
-		addr := search.nextOrRestart()
-		conn, err := ln.Open(ctx, addr, search.attemptTimeout())
+		conn, addr, err := search.open(ctx)
 		opened, worked := err == nil, false
 		if opened {
 			since := time.Now()
@@ -115,22 +114,25 @@ func (ln *Link) RunSession(ctx context.Context, s Session) {
 		if pause > maxUrgentPause && s.IsReconnectUrgent() {
 			pause = maxUrgentPause*3/4 + rand.N(maxUrgentPause/4)
 		}
-		if end := ln.waitToReconnect(ctx, s, pause, err); end != nil {
+		if end := ln.waitToReconnect(ctx, s, search, pause, err); end != nil {
 			s.OnEnded(end)
 			return
 		}
 	}
 }
 
-// waitToReconnect sleeps for the duration `pause`. The session's own deadlines may pass meanwhile, so it calls OnDown
-// every tick. An error ends the session.
-func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
+// waitToReconnect sleeps for the duration `pause`, or until a leader is elected. The session's own deadlines may pass
+// meanwhile, so it calls OnDown every tick. An error ends the session.
+func (ln *Link) waitToReconnect(
+	ctx context.Context, s Session, search *nodeSearch, pause time.Duration, cause error,
+) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)
-		if ctxtime.Sleep(ctx, min(left, ln.cfg.TickInterval)) != nil {
+		elected, err := search.sleep(ctx, min(left, ln.cfg.TickInterval))
+		if err != nil {
 			return ErrClosed
 		}
-		if left <= ln.cfg.TickInterval {
+		if elected || left <= ln.cfg.TickInterval {
 			return nil
 		}
 		if err := s.OnDown(cause); err != nil {

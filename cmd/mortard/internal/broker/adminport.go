@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/console"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
@@ -93,6 +94,11 @@ type apiDialer struct {
 	options []goclient.Option
 }
 
+// withLocalLeaders lets a client within this process hear of a new leader from this node, without a connection.
+func (s *source) withLocalLeaders() goclient.Option {
+	return clienthook.LocalLeaders(s.leaderFeed()).(goclient.Option)
+}
+
 func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...goclient.Option) (*goclient.Client, error) {
 	srv := d.source.client.Load()
 	if srv == nil {
@@ -108,7 +114,7 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...gocl
 	}
 	local := d.local(srv, remote)
 	return goclient.Dial(ctx, self+others, append(slices.Concat(d.options, opts),
-		goclient.WithToken(token), goclient.WithLogger(nil),
+		goclient.WithToken(token), goclient.WithLogger(nil), d.source.withLocalLeaders(),
 		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr == self {
 				return local(ctx, network, addr)

@@ -19,7 +19,7 @@ func (b *broker) dialForShareGroup(
 	}
 	return goclient.Dial(ctx, srv.Addr().String(), append(opts,
 		goclient.WithDialer(srv.KafkaDialer(session)), goclient.WithReadPreference(goclient.ReadLeader),
-		goclient.WithBackoff(50*time.Millisecond, time.Second), goclient.WithLogger(nil))...)
+		goclient.WithBackoff(50*time.Millisecond, time.Second), goclient.WithLogger(nil), b.source.withLocalLeaders())...)
 }
 
 // recallShareWorkers implements engine.NodeOptions.PrepareTransfer.

@@ -120,7 +120,7 @@ func (b *broker) start(ctx context.Context) error {
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: b.backend, TLS: secure.Server(),
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
 		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil, Memory: b.source.memory.Pool,
-		Sockets: b.source.memory.sockets, Headroom: b.source.memory.headroom.Gate,
+		Sockets: b.source.memory.sockets, Headroom: b.source.memory.headroom.Gate, Leaders: b.source.leaderFeed(),
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/detach"
+	"github.com/mortarmq/mortarmq/internal/leaderfeed"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -75,6 +76,14 @@ func (s *source) currentBackend() backend {
 func (s *source) clusterNode() *node {
 	n, _ := s.currentBackend().(*node)
 	return n
+}
+
+// leaderFeed returns nil on a standalone broker.
+func (s *source) leaderFeed() *leaderfeed.Feed {
+	if n := s.clusterNode(); n != nil {
+		return n.LeaderFeed()
+	}
+	return nil
 }
 
 // Snapshot implements admin.Source. With an error, the snapshot still has what needs no loop.

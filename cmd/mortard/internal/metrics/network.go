@@ -20,6 +20,10 @@ func ClientPort(n *client.Stats) []admin.Counter {
 		sent("copied", n.CopiedBytes), sent("borrowed", n.BorrowedBytes), sent("sendfile", n.SendfileBytes),
 		{Name: "mortarmq_network_bad_batches_total", Help: "Batches refused because they were corrupt, inconsistent or over a limit.", Value: float64(n.BadBatches)},
 		{Name: "mortarmq_network_accepted_total", Help: "Connections accepted.", Value: float64(n.Accepted)},
+		{
+			Name: "mortarmq_network_leader_watchers", Gauge: true, Value: float64(n.Watchers),
+			Help: "Connections on which a client only waits to hear of a new leader. Other gauges leave them out.",
+		},
 		{Name: "mortarmq_network_rejected_total", Help: "Connections refused at the connection limit.", Value: float64(n.Rejected)},
 		{Name: "mortarmq_network_auth_failures_total", Help: "CONNECTs with a wrong token.", Value: float64(n.AuthFailures)},
 		{Name: "mortarmq_network_tls_failures_total", Help: "Failed TLS handshakes.", Value: float64(n.TLSFailures)},

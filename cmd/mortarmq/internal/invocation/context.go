@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // contextChoice is the saved context that an invocation uses.
@@ -104,7 +105,9 @@ func (inv *Invocation) dialTCP(ctx context.Context, network, addr string) (net.C
 		err := fmt.Errorf("context %q does not name %q, so its token is not sent there; "+
 			"if that node belongs to the cluster, add it to the context; if it is in another replica group, "+
 			"save a context for that group with the same token file and CA", c.Name, addr)
-		inv.NoteOnce("referral", "%v", err)
+		if !clienthook.IsWatchDial(ctx) {
+			inv.NoteOnce("referral", "%v", err)
+		}
 		return nil, err
 	}
 	return new(net.Dialer).DialContext(ctx, network, addr)

@@ -1,0 +1,82 @@
+package link
+
+import (
+	"context"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// An attempt that has not ended after firstStagger and handshakeRoundTrips round trips gets company. Later delays
+// double up to maxStagger, so that a node that is slow with handshakes does not get many more.
+const (
+	firstStagger        = 200 * time.Millisecond
+	maxStagger          = 750 * time.Millisecond
+	handshakeRoundTrips = 4
+)
+
+// openStaggered returns the first connection to one of addrs that accept likes, or nil. It tries them in order, but
+// does not wait long for one before it also starts the next, because a host that has vanished never responds.
+func (ln *Link) openStaggered(
+	ctx context.Context, addrs []string, timeout time.Duration, accept func(*Conn) bool,
+) *Conn {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	results := make(chan *Conn) // nil for a failure
+	attempt := func(addr string) {
+		conn, _ := ln.Open(ctx, addr, timeout) // the callers have other ways, which report their own errors
+		select {
+		case results <- conn:
+		case <-ctx.Done():
+			if conn != nil {
+				conn.Close()
+			}
+		}
+	}
+	stagger, distance := firstStagger, handshakeRoundTrips*ln.leaders.shortestRoundTrip()
+	for running := 0; len(addrs) > 0 || running > 0; {
+		var overdue <-chan time.Time
+		if len(addrs) > 0 {
+			addr := addrs[0]
+			ln.Go(func() { attempt(addr) })
+			addrs, running, overdue = addrs[1:], running+1, time.After(stagger+distance)
+		}
+		select {
+		case conn := <-results:
+			running--
+			if conn != nil && accept(conn) {
+				return conn
+			} else if conn != nil {
+				conn.Close()
+			}
+		case <-overdue:
+			stagger = min(2*stagger, maxStagger)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+// openWinner connects to the winner of e, and waits until it serves. It returns nil if that fails.
+func (ln *Link) openWinner(ctx context.Context, e *election, timeout time.Duration) *Conn {
+	conn := ln.openStaggered(ctx, ln.leaders.winnerAddrs(e), timeout, func(conn *Conn) bool {
+		report := conn.BrokerInfo.Leadership
+		return report == nil || report.NodeID == e.winner // an older node does not say which it is
+	})
+	if conn == nil {
+		return nil
+	}
+	ln.Nodes.SetPresumedLeader(conn.Addr)
+	defer context.AfterFunc(ctx, conn.Close)()
+	// A follower names the winner as soon as it hears from it, but the winner first has to commit a round and load the
+	// consumer groups. If that takes longer than the timeout, the session gets a refusal and searches as usual.
+	if report := conn.BrokerInfo.Leadership; report != nil && report.Epoch < e.epoch {
+		wait := protocol.Watch{Epoch: report.Epoch, WaitMs: uint32(timeout.Milliseconds())}
+		if _, err := conn.awaitLeadership(wait, ln.cfg.DialTimeout); err != nil {
+			conn.Close()
+			return nil
+		}
+	}
+	return conn
+}
