@@ -24,13 +24,15 @@ var Op = {
   REAUTH: 39,
   RETRIES: 40,
   PUB_ONCE: 43,
-  CANCEL: 44
+  CANCEL: 44,
+  WATCH: 47
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
 var NACK_DETAILS = 1 << 16;
 var GROWS_TOPICS = 4096;
 var TAKES_NAMES = 1 << 18;
+var REPORTS_LEADERS = 1 << 19;
 var RENEWS_TOKENS = 1 << 22;
 var RESUMES_LEASES = 1 << 23;
 var JOBS = 1 << 29;
@@ -621,8 +623,17 @@ function soon(promise) {
   let timer = 0;
   return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
 }
-function sleep(ms) {
-  return new Promise((resolve) => setTimeout(resolve, ms));
+function sleep(ms, signal) {
+  return new Promise((resolve) => {
+    if (signal?.aborted) return resolve();
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, ms);
+    signal?.addEventListener("abort", wake);
+  });
 }
 function timeoutError(message) {
   return Object.assign(new Error(message), { name: "TimeoutError" });
@@ -673,16 +684,20 @@ var Producer = class {
     while (this.pending.size > 0) {
       let flight = [...this.pending].slice(0, WINDOW);
       this.lastError = void 0;
-      while ((flight = await this.attempt(flight)).length > 0) await sleep(RETRY);
+      while (flight.length > 0) {
+        const { connection } = this.session;
+        flight = await this.attempt(connection, flight);
+        if (flight.length > 0) await this.session.pause(connection);
+      }
     }
     this.running = false;
   }
   /**
    * Sends a flight once and returns what is still unsettled.
+   * @param {Connection} connection
    * @param {Pending[]} flight
    */
-  async attempt(flight) {
-    const { connection } = this.session;
+  async attempt(connection, flight) {
     const unsettled = () => flight.filter((p) => this.pending.has(p));
     let topic;
     try {
@@ -890,7 +905,7 @@ var OncePublisher = class {
   async refused(connection, part, err) {
     this.lastError = err;
     if (this.link.recovers(connection, err)) {
-      await sleep(RETRY);
+      await this.link.pause(connection);
     } else if (part.length > 1 && !connection.over && !mayBeStored(err)) {
       part.forEach((p) => p.alone = true);
     } else {
@@ -1498,6 +1513,9 @@ var Connection = class {
     this.features = 0;
     this.otherLeader = void 0;
     this.oneURL = false;
+    this.url = "";
+    this.clusterId = "";
+    this.leadership = void 0;
     this.pace = BEAT;
     this.ended = () => {
     };
@@ -1605,7 +1623,7 @@ var Connection = class {
   async publish(topic, value, options) {
     const message = new Outgoing(value, options);
     if (!message.dedup) return this.send(topic, message);
-    const link = { connection: this, recovers: () => false };
+    const link = { connection: this, recovers: () => false, pause: () => sleep(RETRY) };
     const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(link, topic);
     this.oncePublishers.set(topic, publisher);
     return publisher.publish(message);
@@ -1945,6 +1963,16 @@ var Connection = class {
   }
 };
 
+// src/leadership.js
+var HANDOVER = 1;
+var DEDICATED = 1;
+function readLeadership(r) {
+  return { node: r.u16(), epoch: r.u32(), leader: r.u16(), handover: (r.u16() & HANDOVER) !== 0, wait: r.u32() };
+}
+async function awaitLeadership(c, epoch, wait, flags = 0) {
+  return readLeadership(await c.request(Op.WATCH, frame(Op.WATCH, [4, epoch], [4, wait], [2, flags])));
+}
+
 // src/tokens.js
 var MIN_PAUSE = 500;
 var SOURCE_TIMEOUT = 3e4;
@@ -2006,21 +2034,17 @@ async function reauth(c, token) {
 }
 
 // src/dial.js
+var CLUSTER_ID_BYTES = 16;
 var KEYS_RETRIES = 5;
-async function dial(urls, login, Socket, patience = FIND) {
-  if (typeof urls === "string" || urls instanceof URL) {
-    return Object.assign(await open(urls, login, Socket), { otherLeader: finder([urls], login, Socket, FIND), oneURL: true });
-  }
+var [FIRST_STAGGER, MAX_STAGGER] = [200, 750];
+async function dial(urls, dialer, patience = FIND, signal) {
+  if (typeof urls === "string" || urls instanceof URL) return withLeaderCheck(await open(urls, dialer), [urls], dialer);
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
-  const each = Math.max(FIND / urls.length, BEAT);
   let err;
   for (const until = performance.now() + patience; ; await sleep(RETRY)) {
     for (const url of urls) {
       try {
-        const c = await open(url, login, Socket, true, each);
-        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), login, Socket, each);
-        c.oneURL = urls.length === 1;
-        return c;
+        return withLeaderCheck(await open(url, dialer, { leads: true, limit: limitForEach(urls), signal }), urls, dialer);
       } catch (e) {
         if (codeOf(e) === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
         err = e;
@@ -2029,45 +2053,91 @@ async function dial(urls, login, Socket, patience = FIND) {
     if (performance.now() + RETRY >= until) throw err;
   }
 }
-function finder(urls, login, Socket, limit) {
-  return async () => {
-    for (const url of urls) {
-      const c = await open(url, login, Socket, true, limit).catch(() => {
+function limitForEach(urls) {
+  return Math.max(FIND / urls.length, BEAT);
+}
+function withLeaderCheck(c, urls, dialer) {
+  c.oneURL = urls.length === 1;
+  c.otherLeader = async () => {
+    for (const url of urls.filter((other) => c.oneURL || other !== c.url)) {
+      const probe = await open(url, dialer, { leads: true, limit: limitForEach(urls) }).catch(() => {
       });
-      c?.close();
-      if (c) return url;
+      probe?.close();
+      if (probe) return url;
     }
   };
+  return c;
+}
+async function openStaggered(urls, dialer, signal, accept, pause = 0) {
+  let found;
+  const attempts = [];
+  const stopAll = () => attempts.forEach((attempt) => attempt.abort());
+  signal.addEventListener("abort", stopAll);
+  const results = [];
+  let stagger = FIRST_STAGGER;
+  for (const url of urls) {
+    if (found || signal.aborted) break;
+    const attempt = new AbortController();
+    attempts.push(attempt);
+    const settle = (c) => {
+      if (c && !found && accept(c)) found = c;
+      else c?.close();
+      if (found) stopAll();
+      attempt.abort();
+    };
+    results.push(open(url, dialer, { limit: BEAT, signal: attempt.signal }).then(settle, () => settle()));
+    await sleep(stagger, attempt.signal);
+    if (!attempt.signal.aborted) stagger = Math.min(2 * stagger, MAX_STAGGER);
+    else if (!found && pause > 0) await sleep(pause, signal);
+  }
+  await Promise.all(results);
+  signal.removeEventListener("abort", stopAll);
+  return found;
 }
 function unreachable(url) {
   const trust = String(url).startsWith("wss:") ? ", or its certificate is not trusted (NODE_EXTRA_CA_CERTS)" : "";
   return new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)${trust}`);
 }
-async function open(url, login, Socket, leads = false, limit = FIND, version = 2, retries = KEYS_RETRIES) {
-  const { token: given, name } = login;
+function abandoned(url) {
+  return new ConnectionError(`the attempt to connect to ${url} was abandoned`);
+}
+async function open(url, dialer, options = {}) {
+  const { leads = false, limit = FIND, signal, version = 2, retries = KEYS_RETRIES } = options;
+  const { token: given, name } = dialer.login;
   const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [void 0, given];
-  const socket = new Socket(url, "mortarmq");
+  if (signal?.aborted) throw abandoned(url);
+  const socket = new dialer.Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   let c;
-  let stopTimer = () => {
-  };
+  let [stopTimer, abandon] = [() => {
+  }, () => {
+  }];
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
       socket.onerror = socket.onclose = () => reject(unreachable(url));
-      stopTimer = after(limit, () => {
-        const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1e3)} s`);
+      const fail = (err) => {
         if (c) c.giveUp(err);
         reject(err);
-      });
+      };
+      stopTimer = after(limit, () => fail(new ConnectionError(`${url} did not respond within ${Math.round(limit / 1e3)} s`)));
+      abandon = () => fail(abandoned(url));
+      signal?.addEventListener("abort", abandon);
     });
     c = new Connection(socket);
+    c.url = url;
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
+    if (c.features & REPORTS_LEADERS) {
+      result.u16();
+      [c.clusterId, c.leadership] = [result.take(CLUSTER_ID_BYTES).join(), readLeadership(result)];
+    }
     if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
+    dialer.onopen(url, c);
     if (leads) await c.leads();
+    if (c.over) throw c.cause;
     return c;
   } catch (e) {
     socket.close();
@@ -2075,8 +2145,8 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
       /** @type {Error} */
       e
     );
-    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, login, Socket, leads, limit, 1);
-    const retry = () => open(url, login, Socket, leads, limit, version, retries - 1);
+    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, dialer, { ...options, version: 1 });
+    const retry = () => open(url, dialer, { ...options, retries: retries - 1 });
     if (codeOf(e) === KEYS_UNAVAILABLE && retries > 0) return retry();
     if (codeOf(e) === AUTH_FAILED && tokens?.accepted.length) {
       tokens.expires = 0;
@@ -2089,7 +2159,208 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     throw e;
   } finally {
     stopTimer();
+    signal?.removeEventListener("abort", abandon);
   }
+}
+
+// src/watch.js
+var DELAY2 = 100;
+var [MIN_WAIT, MAX_WAIT] = [100, 3e4];
+var GRACE = 2e3;
+var [FIRST_PAUSE, MAX_PAUSE] = [50, 3e4];
+var MAX_FUTILE_PAUSE = 6e5;
+var YIELD = 50;
+var MOVE_SPREAD = 1 / 4;
+async function watch(cluster) {
+  await sleep(DELAY2, cluster.changed);
+  for (let pause = FIRST_PAUSE; !cluster.closed.aborted; ) {
+    const [{ changed }, urls] = [cluster, cluster.followerURLs()];
+    let longest = MAX_PAUSE;
+    const c = await openStaggered(urls, cluster.dialer, changed, ({ leadership }) => {
+      if (leadership && cluster.urls.length === 1 && urls.length === 1) longest = MAX_FUTILE_PAUSE;
+      return leadership !== void 0 && leadership.node !== cluster.leader;
+    }, YIELD);
+    let delay = pause * (1 + Math.random() / 4);
+    pause = Math.min(2 * pause, c ? MAX_PAUSE : longest);
+    if (c?.leadership) {
+      const openedAt = performance.now();
+      const wait = await watchAt(cluster, c, c.leadership);
+      if (changed.aborted || performance.now() - openedAt >= GRACE) {
+        [pause, delay] = [FIRST_PAUSE, Math.random() * wait * MOVE_SPREAD];
+      }
+    }
+    const since = c ? cluster.changed : changed;
+    await sleep(delay, since);
+    if (since.aborted) pause = FIRST_PAUSE;
+  }
+}
+async function watchAt(cluster, c, report) {
+  c.stopLooking?.();
+  const leave = () => c.giveUp(new ConnectionError("the watch has ended"));
+  const nextWait = () => Math.min(Math.max(report.wait, MIN_WAIT), MAX_WAIT);
+  cluster.closed.addEventListener("abort", leave);
+  while (!c.over && !cluster.closed.aborted && report.node !== cluster.leader) {
+    const stopTimer = after(nextWait() + GRACE, leave);
+    try {
+      report = await awaitLeadership(c, report.epoch, nextWait(), DEDICATED);
+      cluster.hear(c, report);
+    } catch {
+      cluster.failed = report.node;
+      leave();
+    } finally {
+      stopTimer();
+    }
+  }
+  cluster.closed.removeEventListener("abort", leave);
+  leave();
+  return nextWait();
+}
+
+// src/cluster.js
+var MIN_DRAIN = 25;
+var MAX_DRAIN = 1e3;
+var RECENT = 1e4;
+var BALANCER_ATTEMPTS = 12;
+var SEVERAL = -1;
+var Cluster = class {
+  /**
+   * @param {string | URL | ReadonlyArray<string | URL>} urls
+   * @param {Login} login
+   * @param {typeof WebSocket} Socket
+   */
+  constructor(urls, login, Socket) {
+    this.given = urls;
+    this.urls = typeof urls === "string" || urls instanceof URL ? [urls] : urls;
+    this.dialer = { login, Socket, onopen: (url, c) => this.opened(url, c) };
+    this.nodeAt = /* @__PURE__ */ new Map();
+    this.connection = void 0;
+    this.id = void 0;
+    this.epoch = 0;
+    this.leader = void 0;
+    this.failed = void 0;
+    this.electedAt = -Infinity;
+    this.winnerIsUntried = false;
+    this.watching = false;
+    this.closing = new AbortController();
+    this.change = new AbortController();
+  }
+  /** Aborts at the next election, or on close. */
+  get changed() {
+    return this.change.signal;
+  }
+  get closed() {
+    return this.closing.signal;
+  }
+  /** Opens the first connection. */
+  async connect() {
+    return this.use(await dial(this.given, this.dialer));
+  }
+  /** Makes one attempt to reach the leader. An election ends it, since it may be waiting for a host that has vanished. */
+  async reconnect() {
+    const { changed } = this;
+    const winner = this.winnerIsUntried ? await this.openWinner(changed) : void 0;
+    return this.use(winner ?? await dial(this.urls, this.dialer, 0, changed));
+  }
+  close() {
+    this.closing.abort();
+    this.change.abort();
+  }
+  /**
+   * Connects to the winner of the last election, and waits until it serves.
+   * @param {AbortSignal} signal
+   */
+  async openWinner(signal) {
+    this.winnerIsUntried = false;
+    const { epoch, leader } = this;
+    const urls = [...this.urlsOf(leader), ...this.urlsOf(void 0), ...this.balancerAttempts()];
+    const c = await openStaggered(urls, this.dialer, signal, (at) => !at.leadership || at.leadership.node === leader);
+    if (!c) return void 0;
+    const abandon = () => c.giveUp(new ConnectionError("the new leader does not serve"));
+    const stopTimer = after(BEAT, abandon);
+    signal.addEventListener("abort", abandon);
+    try {
+      if (c.leadership && c.leadership.epoch < epoch) await awaitLeadership(c, c.leadership.epoch, BEAT);
+      await c.leads();
+      return withLeaderCheck(c, this.urls, this.dialer);
+    } catch {
+      abandon();
+      return void 0;
+    } finally {
+      stopTimer();
+      signal.removeEventListener("abort", abandon);
+    }
+  }
+  /**
+   * Takes c as the application's connection, and starts to watch if its node offers that.
+   * @param {Connection} c
+   */
+  use(c) {
+    this.connection = c;
+    const report = c.leadership;
+    if (!report) return c;
+    if (c.clusterId !== this.id || report.epoch < this.epoch && performance.now() - this.electedAt > RECENT) {
+      [this.id, this.epoch, this.leader] = [c.clusterId, report.epoch, report.epoch > 0 ? report.leader : void 0];
+    }
+    if (report.node === this.leader) this.winnerIsUntried = false;
+    if (!this.watching) watch(this);
+    this.watching = true;
+    return c;
+  }
+  /**
+   * @param {string | URL} url
+   * @param {Connection} c has just logged in there
+   */
+  opened(url, c) {
+    if (!c.leadership) return;
+    const { node } = c.leadership;
+    this.nodeAt.set(url, (this.nodeAt.get(url) ?? node) === node ? node : SEVERAL);
+    this.hear(c, c.leadership);
+  }
+  /**
+   * Acts on a report if its epoch is later than any before.
+   * @param {Connection} from
+   * @param {Leadership} report
+   */
+  hear(from, report) {
+    if (this.closed.aborted || from.clusterId !== this.id || report.epoch <= this.epoch) return;
+    if (report.leader !== this.leader) this.failed = this.leader;
+    [this.epoch, this.leader, this.electedAt] = [report.epoch, report.leader, performance.now()];
+    const c = this.connection;
+    const isAtWinner = c?.leadership?.node === report.leader && !c.over;
+    this.winnerIsUntried = !isAtWinner;
+    if (c?.leadership && !c.over && !isAtWinner) leaveOnceSilent(c, report);
+    const ended = this.change;
+    this.change = new AbortController();
+    ended.abort();
+  }
+  /** @param {number | undefined} node undefined for the URLs that have not been reached yet */
+  urlsOf(node) {
+    return this.urls.filter((url) => this.nodeAt.get(url) === node);
+  }
+  balancerAttempts() {
+    return this.urlsOf(SEVERAL).flatMap((url) => Array.from({ length: BALANCER_ATTEMPTS }, () => url));
+  }
+  /** Returns the URLs that may reach a follower. Their order is random, except that the node that failed last is last. */
+  followerURLs() {
+    if (this.urls.length === 1 && this.urlsOf(SEVERAL).length === 0) return this.urls;
+    const ranked = this.urls.flatMap((url) => {
+      const node = this.nodeAt.get(url);
+      if (node === void 0) return [{ url, rank: Math.random() }];
+      return node === this.leader || node === SEVERAL ? [] : [{ url, rank: node === this.failed ? 1 : Math.random() }];
+    });
+    return [...ranked.sort((a, b) => a.rank - b.rank).map(({ url }) => url), ...this.balancerAttempts()];
+  }
+};
+function leaveOnceSilent(c, report) {
+  const deadline = performance.now() + MAX_DRAIN;
+  let { heard } = c;
+  const timer = setInterval(() => {
+    if (c.heard === heard || performance.now() >= deadline) {
+      c.giveUp(new ConnectionError(`node ${report.leader} has been elected leader, in epoch ${report.epoch}`));
+    }
+    heard = c.heard;
+  }, report.handover ? MAX_DRAIN : MIN_DRAIN);
+  c.closed.then(() => clearInterval(timer));
 }
 
 // src/name.js
@@ -2116,12 +2387,13 @@ var MAX_BACKOFF = 2e3;
 var Session = class {
   /**
    * @param {Connection} connection
-   * @param {() => Promise<Connection>} redial
+   * @param {Cluster} cluster
    * @param {number} timeout milliseconds for which a call is retried
    */
-  constructor(connection, redial, timeout) {
+  constructor(connection, cluster, timeout) {
     this.connection = connection;
-    this.redial = redial;
+    this.cluster = cluster;
+    this.pauses = /* @__PURE__ */ new Set();
     this.timeout = timeout;
     this.producers = /* @__PURE__ */ new Map();
     this.oncePublishers = /* @__PURE__ */ new Map();
@@ -2202,6 +2474,7 @@ var Session = class {
     if (this.cause) return;
     this.cause = cause;
     for (const producer of [...this.producers.values(), ...this.oncePublishers.values()]) producer.close(cause);
+    this.cluster.close();
     this.connection.close();
   }
   /** Replaces each connection that ends, and returns the cause once the session is over. */
@@ -2214,15 +2487,16 @@ var Session = class {
       queueMicrotask(() => this.ondisconnect?.(cause));
       await this.reconnect();
       for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
+      for (const pause of this.pauses) pause.abort();
     }
     return this.cause;
   }
   async reconnect() {
     for (let backoff = FIRST_BACKOFF; !this.cause; backoff = Math.min(2 * backoff, MAX_BACKOFF)) {
-      await sleep(backoff * (1 + Math.random()) / 2);
+      if (!this.cluster.winnerIsUntried) await sleep(backoff * (1 + Math.random()) / 2, this.cluster.changed);
       if (this.cause) return;
       try {
-        this.connection = await this.redial();
+        this.connection = await this.cluster.reconnect();
         if (this.cause) this.connection.close();
         else queueMicrotask(() => this.onreconnect?.());
         return;
@@ -2251,15 +2525,27 @@ var Session = class {
    * @param {(connection: Connection) => Promise<T>} call
    */
   async retry(call, timeout = this.timeout) {
-    for (const deadline = performance.now() + timeout; !this.cause; await sleep(RETRY)) {
+    for (const deadline = performance.now() + timeout; !this.cause; ) {
       const { connection } = this;
       try {
         return await call(connection);
       } catch (err) {
         if (!this.recovers(connection, err) || performance.now() >= deadline) throw err;
       }
+      await this.pause(connection);
     }
     throw new ConnectionError("connection closed");
+  }
+  /**
+   * Waits before a failed request is repeated, but no longer than until there is a new connection.
+   * @param {Connection} connection on which it failed
+   */
+  async pause(connection) {
+    if (connection !== this.connection) return;
+    const pause = new AbortController();
+    this.pauses.add(pause);
+    await sleep(RETRY, pause.signal);
+    this.pauses.delete(pause);
   }
   /**
    * Reports whether a failed request is worth repeating, and leaves a node that no longer leads.
@@ -2289,10 +2575,16 @@ async function connect(urls, {
     token: typeof token === "function" ? new Tokens(token) : bytes("token", token, 65535),
     name: encodeName(name)
   };
-  if (!reconnect) return dial(urls, login, Socket);
+  if (!reconnect) {
+    const cluster2 = new Cluster(urls, login, Socket);
+    const connection = await cluster2.connect();
+    connection.closed.then(() => cluster2.close());
+    return connection;
+  }
   within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);
   const list = typeof urls === "string" || urls instanceof URL ? [urls] : [...urls];
-  return new Session(await dial(list, login, Socket), () => dial(list, login, Socket, 0), retryTimeout);
+  const cluster = new Cluster(list, login, Socket);
+  return new Session(await cluster.connect(), cluster, retryTimeout);
 }
 export {
   BrokerError,

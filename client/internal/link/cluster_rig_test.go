@@ -75,6 +75,8 @@ func (c *fakeCluster) announce(leader uint16, epoch uint32, flags uint16, nodes 
 	}
 }
 
+func (c *fakeCluster) balance(nodes ...int) { c.change(func() { c.balanced = nodes }) }
+
 func (c *fakeCluster) silence(node int) { c.change(func() { c.nodes[node].isSilent = true }) }
 
 func (c *fakeCluster) kill(node int) {

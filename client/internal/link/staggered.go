@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -16,9 +17,10 @@ const (
 )
 
 // openStaggered returns the first connection to one of addrs that accept likes, or nil. It tries them in order, but
-// does not wait long for one before it also starts the next, because a host that has vanished never responds.
+// does not wait long for one before it also starts the next, because a host that has vanished never responds. After
+// an attempt that has failed, it waits for the duration pause.
 func (ln *Link) openStaggered(
-	ctx context.Context, addrs []string, timeout time.Duration, accept func(*Conn) bool,
+	ctx context.Context, addrs []string, timeout, pause time.Duration, accept func(*Conn) bool,
 ) *Conn {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -49,6 +51,9 @@ func (ln *Link) openStaggered(
 			} else if conn != nil {
 				conn.Close()
 			}
+			if len(addrs) > 0 && ctxtime.Sleep(ctx, pause) != nil {
+				return nil
+			}
 		case <-overdue:
 			stagger = min(2*stagger, maxStagger)
 		case <-ctx.Done():
@@ -60,7 +65,7 @@ func (ln *Link) openStaggered(
 
 // openWinner connects to the winner of e, and waits until it serves. It returns nil if that fails.
 func (ln *Link) openWinner(ctx context.Context, e *election, timeout time.Duration) *Conn {
-	conn := ln.openStaggered(ctx, ln.leaders.winnerAddrs(e), timeout, func(conn *Conn) bool {
+	conn := ln.openStaggered(ctx, ln.leaders.winnerAddrs(e), timeout, 0, func(conn *Conn) bool {
 		report := conn.BrokerInfo.Leadership
 		return report == nil || report.NodeID == e.winner // an older node does not say which it is
 	})

@@ -23,6 +23,10 @@ const (
 	maxWatchPause   = 30 * time.Second
 	// maxFutileWatchPause replaces maxWatchPause while attempts reach only the leader, as through one forwarded port.
 	maxFutileWatchPause = 10 * time.Minute
+	// watchYield is the pause after an attempt that reached the wrong node. Without it, a search for the leader could
+	// alternate with this one, and a load balancer that takes two nodes in turn would give each the node that the other
+	// wants.
+	watchYield = 50 * time.Millisecond
 	// The watchers that must leave a node do so within 1/moveSpreadDivisor of the wait that it asked for, which grows
 	// with their number.
 	moveSpreadDivisor = 4
@@ -136,7 +140,7 @@ func (w *leaderWatch) followLocalNode() bool {
 func (w *leaderWatch) open() (conn *Conn, reachedLeader bool) {
 	ln := w.link
 	ctx, addrs := context.WithValue(ln.ctx, watchDialKey{}, true), ln.leaders.followerAddrs()
-	conn = ln.openStaggered(ctx, addrs, ln.cfg.DialTimeout, func(conn *Conn) bool {
+	conn = ln.openStaggered(ctx, addrs, ln.cfg.DialTimeout, watchYield, func(conn *Conn) bool {
 		if conn.BrokerInfo.Leadership == nil {
 			return false
 		}

@@ -49,7 +49,10 @@ func TestWatch_SessionsFollowEachElection(t *testing.T) {
 						c.announce(winner, epoch, 0, follower)
 						time.Sleep(5 * time.Millisecond) // the winner serves a little later
 						c.announce(winner, epoch, 0, winner, failed)
+						time.AfterFunc(firstStagger/2, func() { c.balance(int(winner), int(follower)) })
 						s.expectAt(t, winner, row.limit)
+						time.Sleep(firstStagger)
+						c.balance(0, 1, 2)
 						c.restart(int(failed))
 						leader = winner
 					}

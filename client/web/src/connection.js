@@ -15,6 +15,7 @@ import {
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
+/** @import { Leadership } from "./leadership.js" */
 /** @import { Field } from "./wire.js" */
 
 /**
@@ -59,6 +60,11 @@ export class Connection {
     /** @type {(() => Promise<string | URL | undefined>) | undefined} */
     this.otherLeader = undefined;
     this.oneURL = false;
+    /** @type {string | URL} */
+    this.url = "";
+    this.clusterId = "";
+    /** @type {Leadership | undefined} as of CONNECT, if the node reports it */
+    this.leadership = undefined;
     this.pace = BEAT;
     /** @type {(cause: Error) => void} */
     this.ended = () => {};
@@ -182,7 +188,7 @@ export class Connection {
   async publish(topic, value, options) {
     const message = new Outgoing(value, options);
     if (!message.dedup) return this.send(topic, message);
-    const link = { connection: this, recovers: () => false };
+    const link = { connection: this, recovers: () => false, pause: () => sleep(RETRY) };
     const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(link, topic);
     this.oncePublishers.set(topic, publisher);
     return publisher.publish(message);

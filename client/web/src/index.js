@@ -1,6 +1,6 @@
 // The entry point. mortarmq.d.ts documents the API.
 
-import { dial } from "./dial.js";
+import { Cluster } from "./cluster.js";
 import { encodeName } from "./name.js";
 import { Session } from "./session.js";
 import { Tokens } from "./tokens.js";
@@ -18,9 +18,15 @@ export async function connect(urls, {
   const login = {
     token: typeof token === "function" ? new Tokens(token) : bytes("token", token, 0xffff), name: encodeName(name),
   };
-  if (!reconnect) return dial(urls, login, Socket);
+  if (!reconnect) {
+    const cluster = new Cluster(urls, login, Socket);
+    const connection = await cluster.connect();
+    connection.closed.then(() => cluster.close());
+    return connection;
+  }
 
   within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);
   const list = typeof urls === "string" || urls instanceof URL ? [urls] : [...urls];
-  return new Session(await dial(list, login, Socket), () => dial(list, login, Socket, 0), retryTimeout);
+  const cluster = new Cluster(list, login, Socket);
+  return new Session(await cluster.connect(), cluster, retryTimeout);
 }

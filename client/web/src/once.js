@@ -2,7 +2,7 @@
 
 import { requireJobs, routeById } from "./jobs.js";
 import { checkPending } from "./producer.js";
-import { RETRY, after, sleep } from "./timers.js";
+import { after } from "./timers.js";
 import {
   BrokerError, ConnectionError, MAX_ONCE_BYTES, Op, QUOTA_EXCEEDED, UNKNOWN_INCARNATION, frame, mayBeStored, pack,
 } from "./wire.js";
@@ -20,6 +20,7 @@ const TABLE_FULL_TEXT = "the broker holds too many ids, including those of delay
  * @typedef {object} Link A session, or a single connection.
  * @property {Connection} connection
  * @property {(connection: Connection, err: unknown) => boolean} recovers
+ * @property {(connection: Connection) => Promise<void>} pause waits before a request that failed there is repeated
  * @property {number} [timeout]
  */
 
@@ -164,7 +165,7 @@ export class OncePublisher {
   async refused(connection, part, err) {
     this.lastError = err;
     if (this.link.recovers(connection, err)) {
-      await sleep(RETRY);
+      await this.link.pause(connection);
     } else if (part.length > 1 && !connection.over && !mayBeStored(err)) {
       part.forEach((p) => (p.alone = true)); // one invalid message must not fail the others
     } else {

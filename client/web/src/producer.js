@@ -1,8 +1,9 @@
 // Idempotent publishing to one topic, across connections.
 
-import { RETRY, after, sleep } from "./timers.js";
+import { after } from "./timers.js";
 import { BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf, mayBeStored } from "./wire.js";
 /** @import { Topic } from "../mortarmq.js" */
+/** @import { Connection } from "./connection.js" */
 /** @import { Outgoing } from "./outgoing.js" */
 /** @import { Session } from "./session.js" */
 
@@ -78,17 +79,21 @@ export class Producer {
     while (this.pending.size > 0) {
       let flight = [...this.pending].slice(0, WINDOW);
       this.lastError = undefined;
-      while ((flight = await this.attempt(flight)).length > 0) await sleep(RETRY);
+      while (flight.length > 0) {
+        const { connection } = this.session;
+        flight = await this.attempt(connection, flight);
+        if (flight.length > 0) await this.session.pause(connection);
+      }
     }
     this.running = false;
   }
 
   /**
    * Sends a flight once and returns what is still unsettled.
+   * @param {Connection} connection
    * @param {Pending[]} flight
    */
-  async attempt(flight) {
-    const { connection } = this.session;
+  async attempt(connection, flight) {
     const unsettled = () => flight.filter((p) => this.pending.has(p));
     let topic;
     try {

@@ -8,6 +8,7 @@ import { RETRY, sleep } from "./timers.js";
 import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
 /** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
+/** @import { Cluster } from "./cluster.js" */
 /** @import { Connection } from "./connection.js" */
 
 const FIRST_BACKOFF = 100;
@@ -16,12 +17,14 @@ const MAX_BACKOFF = 2000; // below the 3 s for which the broker keeps a disconne
 export class Session {
   /**
    * @param {Connection} connection
-   * @param {() => Promise<Connection>} redial
+   * @param {Cluster} cluster
    * @param {number} timeout milliseconds for which a call is retried
    */
-  constructor(connection, redial, timeout) {
+  constructor(connection, cluster, timeout) {
     this.connection = connection;
-    this.redial = redial;
+    this.cluster = cluster;
+    /** @type {Set<AbortController>} the pauses that the next connection ends */
+    this.pauses = new Set();
     this.timeout = timeout;
     /** @type {Map<string, Producer>} */
     this.producers = new Map();
@@ -105,6 +108,7 @@ export class Session {
     if (this.cause) return;
     this.cause = cause;
     for (const producer of [...this.producers.values(), ...this.oncePublishers.values()]) producer.close(cause);
+    this.cluster.close();
     this.connection.close();
   }
 
@@ -118,16 +122,17 @@ export class Session {
       queueMicrotask(() => this.ondisconnect?.(cause));
       await this.reconnect();
       for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
+      for (const pause of this.pauses) pause.abort();
     }
     return this.cause;
   }
 
   async reconnect() {
     for (let backoff = FIRST_BACKOFF; !this.cause; backoff = Math.min(2 * backoff, MAX_BACKOFF)) {
-      await sleep(backoff * (1 + Math.random()) / 2);
+      if (!this.cluster.winnerIsUntried) await sleep(backoff * (1 + Math.random()) / 2, this.cluster.changed);
       if (this.cause) return;
       try {
-        this.connection = await this.redial();
+        this.connection = await this.cluster.reconnect();
         if (this.cause) this.connection.close();
         else queueMicrotask(() => this.onreconnect?.());
         return;
@@ -155,15 +160,28 @@ export class Session {
    * @param {(connection: Connection) => Promise<T>} call
    */
   async retry(call, timeout = this.timeout) {
-    for (const deadline = performance.now() + timeout; !this.cause; await sleep(RETRY)) {
+    for (const deadline = performance.now() + timeout; !this.cause;) {
       const { connection } = this;
       try {
         return await call(connection);
       } catch (err) {
         if (!this.recovers(connection, err) || performance.now() >= deadline) throw err;
       }
+      await this.pause(connection);
     }
     throw new ConnectionError("connection closed");
+  }
+
+  /**
+   * Waits before a failed request is repeated, but no longer than until there is a new connection.
+   * @param {Connection} connection on which it failed
+   */
+  async pause(connection) {
+    if (connection !== this.connection) return;
+    const pause = new AbortController();
+    this.pauses.add(pause);
+    await sleep(RETRY, pause.signal);
+    this.pauses.delete(pause);
   }
 
   /**

@@ -59,8 +59,23 @@ export function soon(promise) {
   return Promise.race([promise, new Promise((done) => (timer = setTimeout(done, GIVE_UP)))]).finally(() => clearTimeout(timer));
 }
 
-/** @param {number} ms */
-export function sleep(ms) { return new Promise((resolve) => setTimeout(resolve, ms)); }
+/**
+ * @param {number} ms
+ * @param {AbortSignal} [signal] ends the sleep early
+ * @returns {Promise<void>}
+ */
+export function sleep(ms, signal) {
+  return new Promise((resolve) => {
+    if (signal?.aborted) return resolve();
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, ms);
+    signal?.addEventListener("abort", wake);
+  });
+}
 
 /** @param {string} message */
 export function timeoutError(message) { return Object.assign(new Error(message), { name: "TimeoutError" }); }

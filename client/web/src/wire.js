@@ -3,13 +3,14 @@
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
   PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38, REAUTH: 39, RETRIES: 40, PUB_ONCE: 43,
-  CANCEL: 44,
+  CANCEL: 44, WATCH: 47,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
 export const NACK_DETAILS = 1 << 16; // feature bit: the flags in Nack
 export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
 export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
+export const REPORTS_LEADERS = 1 << 19; // feature bit: WATCH, and a leadership in the result of CONNECT
 export const RENEWS_TOKENS = 1 << 22; // feature bit: the token expires, and REAUTH renews it
 export const RESUMES_LEASES = 1 << 23; // feature bit: RESUME and RESUME_LEASE
 export const JOBS = 1 << 29; // feature bit: PUB_ONCE, CANCEL, running jobs and SILENT
