@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/flagscan"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
@@ -26,6 +28,12 @@ const campaignPause = time.Second
 
 // maxMonitorConns bounds the connections to --listen. Idle ones are evicted.
 const maxMonitorConns = 64
+
+// The two ways to set the controller's log format.
+const (
+	logFormatFlag     = "log-format"
+	logFormatVariable = "MORTARCTL_LOG_FORMAT"
+)
 
 // The states that /healthz reports.
 const (
@@ -49,12 +57,27 @@ controller is elected or on standby and 503 without etcd. Neither needs a token.
 		Example: `  mortarctl run --etcd etcd-1,etcd-2,etcd-3 --token-file admin.token --listen 127.0.0.1:7191`,
 		Args:    cli.Names(0),
 	}
-	var listen string
+	var listen, logFormat string
+	envFlag(c.Flags(), &logFormat, logFormatFlag, logFormatVariable, "log in this `format`: text, the default, or json")
 	envFlag(c.Flags(), &listen, "listen", "MORTARCTL_LISTEN", "serve /metrics and /healthz at this `address`; off by default")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return withExitCode(a.runController(cmd.Context(), listen))
+		format, err := logqueue.ParseFormat(cmp.Or(logFormat, "text"))
+		if err != nil {
+			return fmt.Errorf("--%s or %s: %w", logFormatFlag, logFormatVariable, err)
+		}
+		return withExitCode(a.runController(cmd.Context(), listen, format))
 	}
 	return c
+}
+
+// logsJSON reports whether cmd is the controller and was asked for a JSON log, even if its flags could not be parsed.
+func logsJSON(cmd *cobra.Command, args []string) bool {
+	name, ok := flagscan.Last(args, logFormatFlag)
+	if !ok {
+		name = os.Getenv(logFormatVariable)
+	}
+	format, _ := logqueue.ParseFormat(name) // an unknown format is reported as text
+	return format == logqueue.JSON && cmd.Flags().Lookup(logFormatFlag) != nil
 }
 
 // candidate is a running controller, elected or not.
@@ -67,10 +90,11 @@ type candidate struct {
 	definitions *control.Definitions
 }
 
-func (a *app) runController(ctx context.Context, listen string) error {
+func (a *app) runController(ctx context.Context, listen string, format logqueue.Format) error {
 	host, _ := os.Hostname()       // the name is only for display
 	signal.Ignore(syscall.SIGPIPE) // the controller outlives whoever reads its log
 	a.logs = logqueue.New(a.stderr)
+	a.logs.SetFormat(format)
 	c := &candidate{
 		app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()),
 		log: a.logs.Logger(slog.LevelInfo), monitor: newMonitor(a.logs.Stats),

@@ -55,11 +55,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err == nil {
 		return exit.OK
 	}
-	a.note("%v", err)
+	switch {
+	case logsJSON(cmd, args):
+		fmt.Fprint(a.stderr, logqueue.FatalJSON(err))
+	case exit.HasCode(err):
+		a.note("%v", err)
+	default:
+		a.note("%v", err)
+		fmt.Fprintf(a.stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
+	}
 	if exit.HasCode(err) {
 		return exit.Code(err)
 	}
-	fmt.Fprintf(a.stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 	return exit.Usage
 }
 

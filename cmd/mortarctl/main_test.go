@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"net"
 	"path/filepath"
 	"strings"
@@ -34,6 +35,7 @@ func TestRun_ExplainsBadInput(t *testing.T) {
 		{"groups add g", `"server"`, exit.Usage},
 		{"groups add g/1 --server ETCD --etcd ETCD", "replica group name", exit.Usage},
 		{"run --etcd ETCD --token-file MISSING", "--token-file", exit.Usage},
+		{"run --etcd ETCD --log-format yaml", "use text or json", exit.Usage},
 		{"run --etcd ETCD --etcd-user u", "must be used together", exit.Usage},
 		{"run --etcd ETCD --etcd-tls-cert MISSING", "must be used together", exit.Usage},
 		{"run --etcd http://ETCD --etcd-tls", "although TLS is on", exit.Usage},
@@ -43,6 +45,30 @@ func TestRun_ExplainsBadInput(t *testing.T) {
 		code := run(t.Context(), strings.Fields(places.Replace(c.args)), &stdout, &stderr)
 		if code != c.code || !strings.Contains(stderr.String(), c.want) || stdout.Len() > 0 {
 			t.Errorf("%s: exit code %d, %s%s", c.args, code, &stdout, &stderr)
+		}
+	}
+}
+
+func TestRun_TheControllerReportsAFailedStartAsJSON(t *testing.T) {
+	clearEnvironment(t)
+	for _, c := range []struct {
+		args, variable string
+		json           bool
+	}{
+		{"run --log-format json", "", true},
+		{"run --etdc x --log-format json", "", true},
+		{"run", "json", true},
+		{"run --log-format text", "json", false},
+		{"status", "json", false},
+	} {
+		t.Setenv(logFormatVariable, c.variable)
+		var stdout, stderr strings.Builder
+		code := run(t.Context(), strings.Fields(c.args), &stdout, &stderr)
+		var record struct{ Event, Error string }
+		err := json.Unmarshal([]byte(stderr.String()), &record)
+		isRecord := err == nil && record.Event == "log.fatal_error" && strings.Contains(record.Error, "--et")
+		if code != exit.Usage || isRecord != c.json {
+			t.Errorf("%s: exit code %d, %s", c.args, code, &stderr)
 		}
 	}
 }

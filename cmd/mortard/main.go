@@ -45,8 +45,11 @@ func main() {
 // to stderr by then, unless that is blocked.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
 	logs := logqueue.New(stderr)
-	defer func() { logs.Close(fatalText(err)) }()
+	defer func() { logs.Close(fatalText(err, logs.Format())) }()
 	inv, err := config.Parse(args, os.Environ(), stdout)
+	if usage, ok := errors.AsType[*config.UsageError](err); ok {
+		logs.SetFormat(usage.Format)
+	}
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return nil
@@ -67,9 +70,12 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 }
 
 // fatalText returns the lines that report the error with which the program exits, or "" for nil.
-func fatalText(err error) string {
-	if err == nil {
+func fatalText(err error, format logqueue.Format) string {
+	switch {
+	case err == nil:
 		return ""
+	case format == logqueue.JSON:
+		return logqueue.FatalJSON(err)
 	}
 	return "mortard: " + strings.ReplaceAll(err.Error(), "\n", "\nmortard: ") + "\n"
 }

@@ -7,11 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// Logger returns a logger that queues records of at least the given level, in slog's text format.
+// Logger returns a logger that queues records of at least the given level, in the queue's format.
 func (q *Queue) Logger(level slog.Level) *slog.Logger {
 	var h handler
+	format := q.Format()
 	for p := range h {
-		h[p] = slog.NewTextHandler(inlet{q, priority(p)}, &slog.HandlerOptions{Level: level})
+		h[p] = format.Handler(inlet{q, priority(p)}, level)
 	}
 	return slog.New(h)
 }
@@ -27,7 +28,7 @@ func (in inlet) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// handler has a text handler for each priority that a log record can have.
+// handler has a handler for each priority that a log record can have.
 type handler [auditRecord + 1]slog.Handler
 
 func (h handler) Enabled(ctx context.Context, level slog.Level) bool {

@@ -44,6 +44,7 @@ type Queue struct {
 	mu      sync.Mutex
 	work    sync.Cond // wakes the writer
 	waiting backlog
+	format  Format
 	// idle is closed while there is nothing to write.
 	idle chan struct{}
 	busy bool
@@ -54,13 +55,27 @@ type Queue struct {
 
 type drops struct{ all, audit uint64 }
 
-// New returns a queue that writes to out. The caller closes it.
+// New returns a queue that writes text to out. The caller closes it.
 func New(out io.Writer) *Queue {
 	q := &Queue{out: out, idle: make(chan struct{})}
 	q.work.L = &q.mu
 	close(q.idle)
 	go q.run()
 	return q
+}
+
+// SetFormat sets the format of the queue's own records, and of the loggers that are created afterwards.
+func (q *Queue) SetFormat(f Format) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.format = f
+}
+
+// Format returns the format that was set.
+func (q *Queue) Format() Format {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.format
 }
 
 // Stats returns the current figures.
@@ -183,7 +198,7 @@ func (q *Queue) reportDrops() {
 		return
 	}
 	var text bytes.Buffer
-	slog.New(slog.NewTextHandler(&text, nil)).Warn(
+	slog.New(q.format.Handler(&text, slog.LevelWarn)).Warn(
 		"log records were dropped because standard error was blocked or failed", logevent.LogDropped.Attr(),
 		"count", total.all-q.reported.all, "audit", total.audit-q.reported.audit)
 	if q.writeUnlocked(text.Bytes()) {

@@ -4,9 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/host"
 	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -29,12 +32,9 @@ func (b *broker) optionalPorts() (ports []namedPort) {
 // announce reports that the broker is ready, with one line on stdout and in the file at path, if one was requested.
 func (b *broker) announce(stdout io.Writer, path string) error {
 	ports := append([]namedPort{{"client", b.client.Addr().String()}, {"admin", b.adminAddr()}}, b.optionalPorts()...)
-	line := "mortard ready:"
-	for _, port := range ports {
-		line += " " + port.name + "=" + port.addr
-	}
+	line := readyLine(ports, b.config.Format())
 	printLine := func() error {
-		_, err := fmt.Fprintln(stdout, line)
+		_, err := io.WriteString(stdout, line)
 		return err
 	}
 	if err := writeOrDetach(printLine); err != nil {
@@ -69,4 +69,21 @@ func (b *broker) notify(state string) {
 	if err := writeOrDetach(func() error { return host.Notify(state) }); err != nil {
 		b.log.Warn("cannot notify the service manager", logevent.BrokerNotifyFailed.Attr(), "error", err)
 	}
+}
+
+// readyLine returns the line for standard output. Container runtimes merge that stream with the log, so the line is a
+// JSON record if the log's are.
+func readyLine(ports []namedPort, format logqueue.Format) string {
+	text := "mortard ready:"
+	attrs := []any{logevent.BrokerReadyLine.Attr()}
+	for _, port := range ports {
+		text += " " + port.name + "=" + port.addr
+		attrs = append(attrs, port.name, port.addr)
+	}
+	if format == logqueue.Text {
+		return text + "\n"
+	}
+	var record strings.Builder
+	slog.New(format.Handler(&record, slog.LevelInfo)).Info(text, attrs...)
+	return record.String()
 }

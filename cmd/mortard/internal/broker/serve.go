@@ -48,6 +48,7 @@ func Serve(ctx context.Context, inv *config.Invocation, stdout io.Writer, logs *
 	if err != nil {
 		return err
 	}
+	logs.SetFormat(inv.Config.Format())
 	log := logs.Logger(level)
 	logqueue.CaptureLibraries(log)
 	for _, text := range inv.Warnings {

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
@@ -60,6 +61,7 @@ type Config struct {
 	DLQRetentionMs int64
 	MetricsEnabled bool
 	LogLevel       string
+	LogFormat      string
 	SlowCommitMs   int64
 	StallTrace     bool
 
@@ -150,6 +152,7 @@ func Default() Config {
 		DLQRetentionMs:          e.DLQRetention.Milliseconds(),
 		MetricsEnabled:          true,
 		LogLevel:                "info",
+		LogFormat:               "text",
 		SlowCommitMs:            100,
 		LeaseHeartbeatMs:        replica.DefaultHeartbeat.Milliseconds(),
 		LeaseMs:                 replica.DefaultLease.Milliseconds(),
@@ -210,6 +213,8 @@ func (c *Config) Validate() error {
 	}
 	_, err := ParseLevel(c.LogLevel)
 	check(err == nil, "log_level is %q: use debug, info, warn or error", c.LogLevel)
+	_, err = logqueue.ParseFormat(c.LogFormat)
+	check(err == nil, "log_format is %q: use text or json", c.LogFormat)
 	check(c.DeliveryMaxAttempts <= 65535, "delivery_max_attempts is %d: use at most 65535", c.DeliveryMaxAttempts)
 	check(c.DeliveryLeaseMs <= maxLeaseMs, "delivery_lease_ms is %d: use at most %d (a week)",
 		c.DeliveryLeaseMs, maxLeaseMs)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/internal/spelling"
 	"github.com/mortarmq/mortarmq/internal/textio"
@@ -29,7 +30,11 @@ type Invocation struct {
 }
 
 // UsageError is a mistake in the arguments or the configuration.
-type UsageError struct{ err error }
+type UsageError struct {
+	err error
+	// Format is the log format in which to report it.
+	Format logqueue.Format
+}
 
 func (e *UsageError) Error() string { return e.err.Error() }
 func (e *UsageError) Unwrap() error { return e.err }
@@ -70,10 +75,10 @@ func Parse(args, environ []string, help io.Writer) (*Invocation, error) {
 		usage(flags, help)
 		return nil, err
 	case err != nil:
-		return nil, &UsageError{suggestFlag(err, flags)}
+		return nil, inv.usageError(suggestFlag(err, flags), args, environ)
 	case flags.NArg() > 0:
-		return nil, &UsageError{
-			fmt.Errorf("unexpected argument %q: mortard takes flags only (mortard --help)", flags.Arg(0))}
+		err := fmt.Errorf("unexpected argument %q: mortard takes flags only (mortard --help)", flags.Arg(0))
+		return nil, inv.usageError(err, args, environ)
 	}
 	if inv.Version {
 		return inv, nil // even if the configuration is invalid
@@ -82,7 +87,7 @@ func Parse(args, environ []string, help io.Writer) (*Invocation, error) {
 		inv.File, _ = lookup(environ, configVariable)
 	}
 	if err := inv.load(fromFlags, environ); err != nil {
-		return nil, &UsageError{err}
+		return nil, inv.usageError(err, args, environ)
 	}
 	return inv, nil
 }

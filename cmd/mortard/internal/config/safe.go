@@ -9,7 +9,7 @@ import (
 // text setting stays hidden until it is added here.
 var safeText = []string{
 	"peers", "listen_client", "listen_peer", "listen_ws", "listen_kafka", "listen_rocketmq", "listen_admin",
-	"kafka_addr", "admin_hosts", "ws_origins", "data_dir", "log_level", "io_backend",
+	"kafka_addr", "admin_hosts", "ws_origins", "data_dir", "log_level", "log_format", "io_backend",
 	"listen_kafka_external", "kafka_external_addr", "rack",
 }
 

@@ -51,6 +51,8 @@ var settings = []setting{
 		"serve /metrics on the admin port"},
 	{"log_level", "debug, info, warn or error", func(c *Config) any { return &c.LogLevel },
 		"lowest level that is logged to standard error"},
+	{"log_format", "text or json", func(c *Config) any { return &c.LogFormat },
+		"format of the log: a line of key=value pairs or a JSON object for each record"},
 	{"slow_commit_ms", "0 to 1h", func(c *Config) any { return &c.SlowCommitMs },
 		"time above which a publish or a journal flush is logged and counted as slow; 0 disables that"},
 	{"stall_trace", "true or false", func(c *Config) any { return &c.StallTrace },
