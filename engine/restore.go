@@ -37,7 +37,7 @@ type RestoredIdentity struct {
 	Node   replica.NodeID
 	Shards int
 	Level  uint16
-	// Epoch is at least that of every restored record.
+	// Epoch is at least that of every restored record. A cluster elects its first leader above it.
 	Epoch wal.Epoch
 }
 

@@ -18,6 +18,7 @@ type restoreOptions struct {
 	clusterName      string
 	journalFileBytes int64
 	shards           int
+	aboveEpoch       uint32
 	dryRun           bool
 }
 
@@ -40,6 +41,10 @@ directory of an interrupted restore; run the command again to finish it.
 --shards divides the data among more shards. Use the same count in every run and on every node. It can
 never be lowered. See docs/operating/add-shards.md.
 
+The result skips over a thousand leader epochs, and more the older the backup is, because running Kafka
+clients ignore a leader whose epoch is not above those they have seen. If that is not enough, pass the
+highest value that mortarmq_leader_epoch has had to --above-epoch.
+
 Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes. With --dry-run: shard, directory,
 partitions, bytes, free_bytes.`,
 		Example: `  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq
@@ -56,6 +61,7 @@ partitions, bytes, free_bytes.`,
 	f.Int64Var(&o.journalFileBytes, "journal-file-bytes", 0,
 		"the broker's journal_file_bytes, if it is not the default")
 	f.IntVar(&o.shards, "shards", 0, "the `number` of shards, a multiple of the backup's (default: the backup's)")
+	f.Uint32Var(&o.aboveEpoch, "above-epoch", 0, "a leader `epoch` that the result must start above")
 	f.BoolVar(&o.dryRun, "dry-run", false, "print the space and memory that the result needs, and write nothing")
 	cli.AcceptSize(f, "journal-file-bytes")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

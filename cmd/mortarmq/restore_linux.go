@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/volume"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // restoreRow is the result of restore.
@@ -39,6 +40,10 @@ type shardPlanRow struct {
 }
 
 func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o *restoreOptions) error {
+	if o.aboveEpoch > restore.MaxAboveEpoch {
+		return exit.Usagef("--above-epoch is %d: use the old brokers' mortarmq_leader_epoch, at most %d",
+			o.aboveEpoch, restore.MaxAboveEpoch)
+	}
 	b, err := backup.Open(from)
 	if errors.Is(err, backup.ErrNotBackup) || errors.Is(err, fs.ErrNotExist) {
 		return exit.Usagef("%w", err)
@@ -49,6 +54,7 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 	var done, total atomic.Int64
 	options := restore.Options{
 		DataDir: o.dataDir, ClusterName: o.clusterName, JournalFileBytes: o.journalFileBytes, Shards: o.shards,
+		AboveEpoch: wal.Epoch(o.aboveEpoch),
 		Progress: func(d, t int64) {
 			total.Store(t)
 			done.Store(d)

@@ -25,6 +25,8 @@ const (
 	MaxSlot = 10_000
 	// MaxRestores is how often a secondary can be restored before its epochs exceed an int32.
 	MaxRestores = 1<<(31-epochBits) - 1
+	// EpochsPerRestore bounds a secondary's own leader epochs. A higher one would pass for an epoch of its next restore.
+	EpochsPerRestore = 1 << epochBits
 	// epochBits is the width of the leader epochs between two restores.
 	epochBits = 20
 )
@@ -59,8 +61,8 @@ type Member struct {
 // BrokerID returns the id under which Kafka clients know one of the member's nodes.
 func (m *Member) BrokerID(node int32) int32 { return m.Slot*BrokersPerSlot + node }
 
-// EpochBase is added to the member's leader epochs. A restored copy repeats epochs that its original has passed, and
-// Kafka clients ignore a leader whose epoch is lower than one that they have seen.
+// EpochBase is added to the member's leader epochs. It tells the epochs of a restored copy from those of its original,
+// and keeps them higher: Kafka clients ignore a leader whose epoch is lower than one that they have seen.
 func (m *Member) EpochBase() uint32 { return m.Restores << epochBits }
 
 // Equal reports whether two members are the same in every field.

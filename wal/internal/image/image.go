@@ -30,6 +30,9 @@ type Shard struct {
 type State struct {
 	// Epoch must not be 0, or below the epoch of any record or snapshot.
 	Epoch format.Epoch
+	// StartAbove, if it is higher than Epoch, is the epoch above which a standalone broker starts. Unlike Epoch, it can
+	// rise from one Commit to the next without a write to the journal.
+	StartAbove format.Epoch
 	// Log is where the replicated log ends; zero for a standalone broker.
 	Log format.LogPoint
 	// JournalFileBytes is the size of new journal files; 0 means the default.
@@ -93,7 +96,10 @@ func (s Shard) Commit(state *State) error {
 			return err
 		}
 	}
-	dedup := format.SnapshotHeader{Kind: format.SnapshotDedup, Epoch: state.Epoch, Position: uint64(point.Round)}
+	// A standalone broker starts above the epoch of every snapshot, and this is the one that each shard has.
+	dedup := format.SnapshotHeader{
+		Kind: format.SnapshotDedup, Epoch: max(state.Epoch, state.StartAbove), Position: uint64(point.Round),
+	}
 	if err := writeSnapshot(filepath.Join(journalDir, format.DedupFile), &dedup, state.Producers); err != nil {
 		return err
 	}

@@ -49,6 +49,8 @@ type Options struct {
 	Shards int
 	// JournalFileBytes is the size of the journal's first files; 0 means the default.
 	JournalFileBytes int64
+	// AboveEpoch is a leader epoch that the restored brokers start above, in addition to the ones that every restore skips.
+	AboveEpoch wal.Epoch
 	// Progress, if set, is called with the bytes of messages copied so far and in total, from one goroutine at a time.
 	Progress func(done, total int64)
 	// Waiting, if set, is called now and then while a killed broker's write to a file keeps the restore waiting.
@@ -132,6 +134,9 @@ type restorer struct {
 	dir        engine.RestoreDir
 	shards     engine.ShardCount
 	partitions []partition
+	// aboveEpoch is the epoch above which the restored leaders start. It may differ between the nodes of a cluster,
+	// because their first election needs all three.
+	aboveEpoch wal.Epoch
 
 	mu      sync.Mutex // guards the following while segments are written
 	receipt receipt
@@ -154,6 +159,7 @@ func newRestorer(b *backup.Backup, o Options) (*restorer, error) {
 	o.DataDir = filepath.Clean(o.DataDir)
 	return &restorer{
 		backup: b, opts: o, dir: engine.RestoreDir(o.DataDir), shards: shards, partitions: placePartitions(b, shards),
+		aboveEpoch: max(lastSkippedEpoch(&b.Manifest, time.Now()), o.AboveEpoch),
 	}, nil
 }
 
@@ -179,7 +185,7 @@ func (r *restorer) checkTarget(states []wal.ImageState) (map[string]segment, err
 func (r *restorer) identity() engine.RestoredIdentity {
 	b := r.backup
 	id := engine.RestoredIdentity{
-		Node: r.opts.Node, Shards: int(r.shards), Level: b.FeatureLevel, Epoch: wal.Epoch(max(b.Epoch, 1)),
+		Node: r.opts.Node, Shards: int(r.shards), Level: b.FeatureLevel, Epoch: r.aboveEpoch,
 	}
 	if standalone := id.Node == 0; !standalone || b.FeatureLevel > uint16(feature.Base) {
 		sum := sha256.Sum256(fmt.Appendf(nil, "mortarmq restore %x %t %s", b.Digest, standalone, r.opts.ClusterName))
@@ -220,10 +226,12 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 	states := make([]wal.ImageState, len(b.Shards))
 	for i, shard := range b.Shards {
 		s := &states[i]
-		s.Epoch, s.JournalFileBytes = id.Epoch, r.opts.JournalFileBytes
-		if id.Node != 0 {
+		s.Epoch, s.JournalFileBytes = wal.Epoch(max(b.Epoch, 1)), r.opts.JournalFileBytes
+		if id.Node == 0 {
+			s.StartAbove = id.Epoch
+		} else {
 			// Index 1 stands for the restored data. No leader has that round, so an empty node catches up from the files.
-			s.Log = wal.LogPoint{Epoch: id.Epoch, Index: 1}
+			s.Log = wal.LogPoint{Epoch: s.Epoch, Index: 1}
 		}
 		// The filler takes a position of its own: as record 1 it would pass for the whole ledger if the snapshot were lost.
 		s.Cursors = wal.ImageSnapshot{Position: shard.LedgerPosition + 1, Filler: []byte{1, byte(ledger.KindForget), 0, 0, 0, 0, 0, 0}}
