@@ -48,6 +48,9 @@ type Read struct {
 	// Extent has the partition's end and its stable end. Result.Last equals Extent.End if Uncommitted is set, and
 	// otherwise Extent.Stable.
 	Extent ReadExtent
+	// GapEpoch is the leader epoch of the last record before Result.Next if the read has found only records that it may
+	// not see. Otherwise it is 0.
+	GapEpoch wal.Epoch
 	// Code is 0 unless the read failed.
 	Code protocol.ErrorCode
 
@@ -116,7 +119,7 @@ func (r *readSinkAdapter) Send(_ wal.StreamID, records []byte, owner interface{ 
 }
 
 func (r *readSinkAdapter) Finish(_ uint64, result logread.Result) {
-	r.Result, r.Extent = result.FetchResult, result.Extent
+	r.Result, r.Extent, r.GapEpoch = result.FetchResult, result.Extent, result.GapEpoch
 	r.completeRead(0)
 }
 

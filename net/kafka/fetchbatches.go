@@ -78,7 +78,7 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 
 // addAbortMarker adds an ABORT control batch, which moves the consumer past sequence, and returns its length; see
 // record.AppendAbortMarker.
-func (b *batchList) addAbortMarker(sequence uint64, epoch uint32, timeMs int64) int {
+func (b *batchList) addAbortMarker(sequence uint64, epoch int32, timeMs int64) int {
 	before := b.Len()
 	b.buf = growBuffer(b.buf, 2*record.HeaderLen)
 	*b.buf = record.AppendAbortMarker(*b.buf, sequence, epoch, timeMs)

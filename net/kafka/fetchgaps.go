@@ -1,6 +1,11 @@
 package kafka
 
-import "time"
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
 
 const (
 	// maxEmptyReads bounds the consecutive reads of one partition that return only aborted or compacted messages,
@@ -41,6 +46,20 @@ func (c *conn) skipGap(p *partitionFetch) {
 	if p.batches == nil {
 		p.batches = newBatchList(&c.s.memory.borrowedReadCount)
 	}
-	f.batchBytes += p.batches.addAbortMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
+	f.batchBytes += p.batches.addAbortMarker(r.From-1, c.markerEpoch(r), int64(r.Result.NowMs))
 	p.bytesLeft = 0
+}
+
+// markerEpoch returns the leader epoch for a control batch at the end of the gap that r has found. Consumers commit
+// that epoch, so it must not exceed the epoch of any later record.
+func (c *conn) markerEpoch(r *engine.Read) int32 {
+	switch {
+	case r.GapEpoch != 0:
+		return int32(uint32(r.GapEpoch) + c.LeaderEpochBase())
+	case r.Follower: // the leader may have further records of any epoch
+		return api.UnknownEpoch
+	case r.Result.Next > r.Extent.End: // compaction has left no record in the gap, and none follows it yet
+		return int32(c.LeaderEpoch())
+	}
+	return c.EpochOfStoredOffset(r.Topic)
 }

@@ -102,8 +102,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			part := kmsg.NewListOffsetsResponseTopicPartition()
 			part.Partition, part.ErrorCode = p.Partition, code
 			if code == 0 && found.Sequence > 0 {
-				part.Offset, part.Timestamp, part.LeaderEpoch =
-					int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.LeaderEpochBase())
+				part.Offset, part.Timestamp = int64(found.Sequence)-1, found.TimeMs
+				part.LeaderEpoch = c.epochOfMatch(&extents[0], found)
 				part.OldStyleOffsets = []int64{part.Offset}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
@@ -118,15 +118,26 @@ func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int
 	case e.errorCode != 0:
 		return record.TimeMatch{}, e.errorCode
 	case timestamp == latestOffsetQuery:
-		return record.TimeMatch{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.TimeMatch{Sequence: e.lastSequence + 1, TimeMs: -1}, 0
 	case timestamp == earliestOffsetQuery:
-		return record.TimeMatch{Sequence: e.oldestSequence, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.TimeMatch{Sequence: e.oldestSequence, TimeMs: -1}, 0
 	}
 	found, code := c.findByTimestamp(ctx, e, timestamp)
 	if found.Sequence > e.lastSequence && e.readCommitted {
 		return record.TimeMatch{}, code
 	}
 	return found, code
+}
+
+// epochOfMatch returns the leader epoch to state with an offset that findOffset has found.
+func (c *conn) epochOfMatch(e *partitionExtent, found record.TimeMatch) int32 {
+	switch {
+	case found.Epoch != 0: // the record was read
+		return int32(found.Epoch + c.LeaderEpochBase())
+	case found.Sequence > e.committedSequence:
+		return int32(c.LeaderEpoch())
+	}
+	return c.EpochOfStoredOffset(e.topic)
 }
 
 // offsetForLeaderEpoch serves OffsetForLeaderEpoch, with which consumers detect truncation. Consumers read only

@@ -61,6 +61,8 @@ type outputLimiter interface {
 type Result struct {
 	protocol.FetchResult
 	Extent
+	// GapEpoch is the leader epoch of the last hidden record if the fetch has found only such records, and otherwise 0.
+	GapEpoch wal.Epoch
 }
 
 // Extent describes a partition regardless of the reader's isolation level.
@@ -116,6 +118,7 @@ type fetch struct {
 	readingPosition    int  // its index in Fetcher.fetchesReading plus 1, or 0
 	fileRangesDisabled bool // set once a file range was rejected; the fetch then reads into memory
 	closed             bool
+	gapEpoch           wal.Epoch // see Result.GapEpoch
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 
@@ -459,6 +462,9 @@ func (x *Fetcher) respond(f *fetch) {
 	case from < f.partition.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.partition):
 		s := f.selectVisible(records, from, f.readRequest.MaxBytes)
 		records, next, f.readRequest.From = s.records, s.next, s.first
+		if len(records) == 0 {
+			f.gapEpoch = s.lastEpoch
+		}
 		if s.pooledCopy != nil {
 			b.release()
 			b.memoryRef = s.pooledCopy
@@ -504,6 +510,7 @@ func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 			Last: uint64(f.lastReadableSeq()), NowMs: x.wallMs,
 		},
 		Extent{Dense: uint64(p.First), Stable: bounds.Stable, End: bounds.End},
+		f.gapEpoch,
 	})
 }
 

@@ -138,6 +138,8 @@ type visibleRecords struct {
 	// first is the first visible sequence, and next the one after everything that was examined. They are equal if there
 	// are no records.
 	first, next wal.Sequence
+	// lastEpoch is the leader epoch of the last record that was examined, visible or not, or 0.
+	lastEpoch wal.Epoch
 }
 
 // selectVisible returns the visible records of data: at most limit bytes, unless the first one is larger. The first
@@ -168,6 +170,7 @@ func (v fetchVisibility) selectVisible(data []byte, from wal.Sequence, limit int
 			s.records = s.pooledCopy.B
 		}
 		data, adjacent, s.next = data[size:], !hidden, rec.Last()+1
+		s.lastEpoch = rec.LeaderEpoch
 	}
 	if len(s.records) == 0 {
 		s.first = s.next

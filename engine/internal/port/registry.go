@@ -17,6 +17,8 @@ type Topic struct {
 	Partitions uint16
 	// Added is how many of the partitions were added after the topic was created.
 	Added uint16
+	// CreatedEpoch is the leader epoch in which the topic was created. None of its records has a lower one.
+	CreatedEpoch uint32
 	// Durability is the default for publishes that do not request a durability. It is never DurabilityTopic.
 	Durability protocol.Durability
 	// Index is set if the topic has an index by key and message id.

@@ -16,7 +16,7 @@ const (
 
 // AppendAbortMarker appends an ABORT control batch at a sequence that holds no visible message. Consumers move their
 // position past it and return nothing to the application.
-func AppendAbortMarker(dst []byte, sequence uint64, epoch uint32, timeMs int64) []byte {
+func AppendAbortMarker(dst []byte, sequence uint64, epoch int32, timeMs int64) []byte {
 	var b batch.Builder
 	// The key is version 0 and type ABORT, the value version 0 and coordinator epoch 0.
 	b.Add(&batch.Message{Key: make([]byte, 2+2), Value: make([]byte, 2+4), TimeMs: timeMs})

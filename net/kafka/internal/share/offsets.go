@@ -86,6 +86,7 @@ func describeTopicOffsets(
 		}
 		if topic != nil && index >= 0 && int(index) < len(parts) {
 			p.StartOffset, p.Lag = int64(parts[index].AckFloor), 0
+			p.LeaderEpoch = c.EpochOfStoredOffset(topic)
 			for _, unsettled := range parts[index].Unsettled {
 				p.Lag += int64(unsettled.Last-unsettled.First) + 1
 			}
