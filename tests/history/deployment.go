@@ -40,6 +40,8 @@ type replicaGroup struct {
 	*site.Group
 	leader atomic.Int64
 	shards int
+	// restores rises while all nodes are down.
+	restores atomic.Int64
 }
 
 type node = site.Node
@@ -168,6 +170,7 @@ func (s *deployment) backUp(ctx context.Context, g *replicaGroup, dir string, fl
 
 // restore replaces the data of a replica group that has been killed, and starts it.
 func (s *deployment) restore(ctx context.Context, g *replicaGroup, backup string, shards int) error {
+	g.restores.Add(1)
 	for _, n := range g.Nodes {
 		if err := os.Rename(n.DataDir, n.DataDir+"-before-"+filepath.Base(backup)); err != nil {
 			return err

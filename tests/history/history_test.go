@@ -103,7 +103,7 @@ var (
 		}
 		return p.nodes == 1 && len(p.steps) == 2 && slices.ContainsFunc(p.steps, splits) && p.partitions > 2 &&
 			p.groups[0].kind == offsetGroup
-	}, shardsSplit)
+	}, shardsSplit, epochsStated)
 )
 
 func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {

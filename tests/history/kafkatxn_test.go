@@ -20,7 +20,7 @@ var transactionsInALeaderKill = inProduction(func(p *Plan) bool {
 	commits := func(g *groupPlan) bool { return g.commitsInTransactions() && g.workers[0].transactsIn("2") }
 	return p.transactsAcrossShards() && p.killsTheLeaderOfThree() && slices.ContainsFunc(p.producers, viaFollower) &&
 		slices.ContainsFunc(p.groups, commits) && p.pagesAborts()
-}, kafkaCommitted, kafkaAborted, ackedInTransaction)
+}, kafkaCommitted, kafkaAborted, ackedInTransaction, markersRead)
 
 func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {
 	transactionsInALeaderKill.run(t)

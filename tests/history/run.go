@@ -129,6 +129,11 @@ func (r *run) perform(ctx context.Context) error {
 	if err := copying.start(ctx); err != nil {
 		return err
 	}
+	stated, err := watchEpochs(ctx, r)
+	defer stated.close()
+	if err != nil {
+		return err
+	}
 	jobs := newJobQueue(ctx, r)
 	defer jobs.stop()
 	if err := r.within(ctx, jobs.start); err != nil {
@@ -196,6 +201,9 @@ func (r *run) perform(ctx context.Context) error {
 		return err
 	}
 	if err := r.within(ctx, r.auditor.readEarliest); err != nil {
+		return err
+	}
+	if err := r.within(ctx, stated.complete); err != nil {
 		return err
 	}
 	return r.within(ctx, r.auditor.readReplicas)

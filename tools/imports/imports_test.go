@@ -216,9 +216,11 @@ func TestImports_PointDown(t *testing.T) {
 		}
 		for _, i := range p.Imports {
 			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
-			mayUse := layer(name) == "bench" || strings.HasPrefix(name, "tests/history") || among(kafkaClients, name)
+			mayUse := layer(name) == "bench" || strings.HasPrefix(name, "tests/history") ||
+				name == "tests/internal/epochs" || among(kafkaClients, name)
 			if kafkaClient && !mayUse {
-				t.Errorf("%s imports %s: only bench, the history test and kafkaClients may use a Kafka client", name, i)
+				t.Errorf("%s imports %s: only bench, the history test, its probe and kafkaClients may use a Kafka client",
+					name, i)
 			}
 			if dep, ours := strings.CutPrefix(i, module); ours && forbids(name, dep) != "" {
 				t.Errorf("%s imports %s, but %s", name, dep, forbids(name, dep))

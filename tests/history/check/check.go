@@ -62,7 +62,7 @@ func Explain(h *History) ([]Violation, Excuses) {
 	for _, r := range h.Replicas {
 		c.checkReplica(r)
 	}
-	return slices.Concat(c.violations, CheckSettings(h.Changes, h.Views), h.Incidents), c.excused
+	return slices.Concat(c.violations, CheckSettings(h.Changes, h.Views), CheckEpochs(h.Epochs), h.Incidents), c.excused
 }
 
 // checker is a History with its indexes. Maps with string keys are by message id.

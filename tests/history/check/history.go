@@ -53,6 +53,8 @@ type History struct {
 	Import Import
 	// Queue is empty unless a second topic had jobs with ids.
 	Queue Queue
+	// Epochs are the leader epochs that Kafka clients were told, in order.
+	Epochs []Statement
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
 }

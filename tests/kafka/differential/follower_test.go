@@ -46,7 +46,8 @@ func compareCluster(t *testing.T, kafka *broker, seed uint64) {
 	}
 	r.shareWorkerClosesOnBadRecord()
 	r.shareWorkerReleasesWholeBatches()
-	r.shareGroupOutlivesTransfer(nodes) // last, because the leader epochs differ afterward
+	r.shareGroupOutlivesTransfer(nodes) // after all other requests, because the leader epochs differ afterward
+	compareEpochs(t, kafka, ours, nodes)
 }
 
 func startCluster(t *testing.T) (*broker, *site.Fixture) {

@@ -48,6 +48,8 @@ var kinds = []struct {
 	{"stamped behind", (*trial).stampBehind},
 	{"delivered early", (*trial).deliverEarly},
 	{"imported wrongly", (*trial).damageImport},
+	{"leader's epoch wrong", (*trial).misstateEpochs},
+	{"position's epoch too high", (*trial).overstatePositions},
 	{"id forgotten", (*trial).forgetIDs},
 	{"cancel inverted", (*trial).invertCancels},
 	{"limits ignored", (*trial).ignoreLimits},

@@ -67,6 +67,7 @@ func TestRun_TheCheckerReportsEveryKind(t *testing.T) {
 		{"stamped behind", 24, 24, 24},
 		{Kind: "delivered early"}, // this needs delays
 		{Kind: "imported wrongly"},
+		{Kind: "leader's epoch wrong"}, {Kind: "position's epoch too high"},
 		{Kind: "id forgotten"}, {Kind: "cancel inverted"}, {Kind: "limits ignored"}, // these need a job queue
 	}
 	if len(missed) > 0 || !slices.Equal(counts, want) {
