@@ -12,6 +12,7 @@ const (
 	reasonStalledLoop = replica.StalledLoop
 	reasonWrongClock  = replica.WrongClock
 	reasonStalledDisk = replica.StalledDisk
+	reasonLostPort    = replica.LostPort
 )
 
 // leaderFitness holds the reasons why a node should not lead. While there is any, the node lets the other nodes
@@ -43,3 +44,7 @@ func (f *leaderFitness) reportIfChanged(now time.Duration, machine *replica.Node
 		machine.SetUnfitness(now, reasons)
 	}
 }
+
+// SetPortLost tells the node whether a port that clients need cannot be opened. Meanwhile the node is unfit to lead.
+// Any goroutine may call it.
+func (n *Node) SetPortLost(lost bool) { n.fitness.setUnfitReason(reasonLostPort, lost) }

@@ -23,6 +23,8 @@ const (
 	WrongClock
 	// StalledDisk means that a leader's write is overdue while its followers' disks keep up; see Node.ObserveWrite.
 	StalledDisk
+	// LostPort means that the node cannot listen on a port that clients need.
+	LostPort
 )
 
 // otherSuccessor is no reason, but marks the RESIGN for the follower that is not the chosen successor. It is a bit of
@@ -41,7 +43,10 @@ func (u Unfitness) String() string {
 	if u&StalledDisk != 0 {
 		reasons = append(reasons, "its disk is stalled")
 	}
-	if unknown := u &^ (StalledLoop | WrongClock | StalledDisk); unknown != 0 {
+	if u&LostPort != 0 {
+		reasons = append(reasons, "it has lost a port")
+	}
+	if unknown := u &^ (StalledLoop | WrongClock | StalledDisk | LostPort); unknown != 0 {
 		reasons = append(reasons, fmt.Sprintf("reason %#x of a newer version", uint16(unknown)))
 	}
 	return strings.Join(reasons, " and ")

@@ -28,9 +28,9 @@ type Listener struct {
 	evictable    Evictable
 }
 
-// NewListener limits inner to limit connections, plus the one that is being accepted.
+// NewListener limits inner to limit connections, plus the one that is being accepted. It includes KeepAccepting.
 func NewListener(inner net.Listener, limit int) *Listener {
-	return &Listener{Listener: inner, limit: int64(limit), writeTimeout: writeTimeout}
+	return &Listener{Listener: KeepAccepting(inner), limit: int64(limit), writeTimeout: writeTimeout}
 }
 
 // Accept implements net.Listener.

@@ -7,6 +7,6 @@ var (
 			"Check the disk, and restart the broker if the loop does not recover.")
 	LoopRecovered        = define("broker.loop_recovered", "A stalled loop makes progress again.")
 	UnfitLeaderTransfers = define("cluster.unfit_leader_transfer",
-		"The leader has a stalled loop or disk, or a wrong clock, so it transfers leadership. "+
+		"The leader has a stalled loop or disk, a wrong clock or a lost port, so it transfers leadership. "+
 			"The reason attribute says which.")
 )

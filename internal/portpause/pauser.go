@@ -2,7 +2,7 @@
 //
 // An error response does not do that, because Kafka's and gRPC's clients keep a connection that works. Closing the
 // connection is not enough either, because several of them return to the first address that accepts one. The node
-// therefore also closes its port, as if it had died.
+// therefore also refuses connections, as if it had died.
 //
 // A node that is cut off cannot tell whether the others serve or are down. So a pause is limited, and between two
 // pauses clients get their protocol's usual error.

@@ -23,7 +23,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	l, err := Listen("127.77.0.1:0") // on 127.0.0.1, another test could take the port during a pause
+	l, err := Listen("127.77.0.1:0") // on 127.0.0.1, another test could take a port that this one has released
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,9 +91,49 @@ func TestPauser_IgnoresShortOutagesAndLongElections(t *testing.T) {
 	r.expect(30, nil)
 }
 
+func TestListener_KeepsItsAddressDuringAPause(t *testing.T) {
+	for _, host := range []string{"127.77.0.1", "::1"} {
+		l, err := Listen(net.JoinHostPort(host, "0"))
+		if err != nil && host == "::1" {
+			continue // the host has no IPv6
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		addr := l.Addr().String()
+		for range 2 {
+			// An open connection shares the port.
+			client, err := net.Dial("tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			server, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			l.pause()
+			if other, err := net.Listen("tcp", addr); !errors.Is(err, syscall.EADDRINUSE) {
+				t.Fatalf("another program listens on %s: %v, %v", addr, other, err)
+			}
+			server.Close()
+			client.Close()
+			if err := l.resume(); err != nil || l.Lost() {
+				t.Fatalf("reopening %s: %v", addr, err)
+			}
+		}
+		l.pause()
+		l.Close()
+		other, err := net.Listen("tcp", addr)
+		if err != nil {
+			t.Fatalf("the address stays bound after Close: %v", err)
+		}
+		other.Close()
+	}
+}
+
 func TestPauser_ReportsAndRetriesAPortThatWasTaken(t *testing.T) {
 	r := newRig(t)
 	r.pauser.pause(r.now)
+	r.listener.releaseReservationLocked() // as if it had failed
 	other, err := net.Listen("tcp", r.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +144,13 @@ func TestPauser_ReportsAndRetriesAPortThatWasTaken(t *testing.T) {
 	if !strings.Contains(r.log.String(), "address already in use") {
 		t.Errorf("the log lacks the cause:\n%s", &r.log)
 	}
+	if lost := LostAddrs(r.listener, nil); len(lost) != 1 || lost[0] != r.listener.Addr().String() {
+		t.Errorf("lost: %q", lost)
+	}
 	r.expect(1, nil)
+	if r.listener.Lost() {
+		t.Error("the reopened port counts as lost")
+	}
 }
 
 func TestListener_CloseDuringAPauseIsFinal(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
@@ -69,7 +70,7 @@ func (s *Server) listenWS(ctx context.Context) error {
 	s.ws = p
 	go func() {
 		defer close(p.serveDone)
-		if err := p.http.Serve(wsListener{listener, s}); !errors.Is(err, http.ErrServerClosed) {
+		if err := p.http.Serve(wsListener{connlimit.KeepAccepting(listener), s}); !errors.Is(err, http.ErrServerClosed) {
 			s.opts.Logger.Error("WebSocket listener failed; restart the broker", logevent.WebSocketListenerFailed.Attr(), "error", err)
 		}
 	}()

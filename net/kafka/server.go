@@ -130,6 +130,11 @@ func Listen(o Options) (*Server, error) {
 // Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
+// LostPorts returns the addresses that could not be reopened after a pause. It never blocks.
+func (s *Server) LostPorts() []string {
+	return portpause.LostAddrs(s.listener, s.externalPort.listener)
+}
+
 // SetMaxConnections replaces the connection limit, which is 1024 at first. Open connections stay open.
 func (s *Server) SetMaxConnections(n int) {
 	s.mu.Lock()

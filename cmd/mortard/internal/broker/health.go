@@ -14,8 +14,8 @@ import (
 // report returns the broker's condition. It never blocks.
 func (s *source) report() health.Report {
 	r := s.serviceReport()
-	r.StalledLoops = s.loops.names()
-	r.Healthy = r.Healthy && len(r.StalledLoops) == 0
+	r.StalledLoops, r.LostPorts = s.loops.names(), s.lostPorts()
+	r.Healthy = r.Healthy && len(r.StalledLoops) == 0 && len(r.LostPorts) == 0
 	r.Add(health.Clock(s.clockStatus(), s.privateNames))
 	if srv := s.kafka.Load(); srv != nil {
 		offsets, members := srv.CorruptGroups()

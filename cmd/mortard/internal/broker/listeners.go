@@ -40,6 +40,8 @@ const (
 // listener is an optional port that is open.
 type listener interface {
 	Addr() net.Addr
+	// LostPorts returns its addresses that could not be reopened after a pause.
+	LostPorts() []string
 	counters() []admin.Counter
 	// countConnections sets its field of open.
 	countConnections(open *httpapi.Listeners)
@@ -61,6 +63,14 @@ func (s *source) openListeners() []openListener {
 		return *list
 	}
 	return nil
+}
+
+// lostPorts returns the addresses on which the broker should listen but cannot.
+func (s *source) lostPorts() (addrs []string) {
+	for _, l := range s.openListeners() {
+		addrs = append(addrs, l.LostPorts()...)
+	}
+	return addrs
 }
 
 func (b *broker) startListeners(ctx context.Context, secure *config.TLS) error {

@@ -17,7 +17,7 @@ type loopHealth struct {
 	stalls  atomic.Uint64
 }
 
-// watch checks the loops of s until ctx ends.
+// watch checks the loops of s until ctx ends. It tells a cluster node of stalled loops and lost ports.
 func (h *loopHealth) watch(ctx context.Context, s *source, log *slog.Logger) {
 	var watcher loopwatch.Watcher
 	sidelined := false
@@ -41,6 +41,7 @@ func (h *loopHealth) watch(ctx context.Context, s *source, log *slog.Logger) {
 			continue
 		}
 		n.SetLoopStalled(len(names) > 0)
+		n.SetPortLost(len(s.lostPorts()) > 0)
 		was := sidelined
 		if sidelined = n.Sidelined(); sidelined && !was {
 			go srv.DisconnectAll()

@@ -95,6 +95,19 @@ func startBlockableCluster(t *testing.T) (nodes []*blockable, addrs string) {
 	return nodes, strings.Join(clientAddrs, ",")
 }
 
+func awaitReadyLeader(t *testing.T, nodes []*blockable) (leader *blockable) {
+	t.Helper()
+	await.True(t, "the cluster is ready and has a leader", func() bool {
+		for _, b := range nodes {
+			if ready, _ := b.source.Ready("cluster"); ready && b.node.Status().Serving {
+				leader = b
+			}
+		}
+		return leader != nil
+	})
+	return leader
+}
+
 // loopbackHosts numbers the addresses of unusedAddr.
 var loopbackHosts atomic.Uint32
 
@@ -220,15 +233,7 @@ func TestLoops_ClientsOfAStalledLeaderReachItsSuccessor(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var old *blockable
-			await.True(t, "the cluster is ready and has a leader", func() bool {
-				for _, b := range nodes {
-					if ready, _ := b.source.Ready("cluster"); ready && b.node.Status().Serving {
-						old = b
-					}
-				}
-				return old != nil
-			})
+			old := awaitReadyLeader(t, nodes)
 
 			block(old, t)
 			old.awaitReport(t, loop)

@@ -19,6 +19,8 @@ type Report struct {
 	Restriction string
 	// StalledLoops names the loops that make no progress, and FullDisks the nodes whose disks are nearly full.
 	StalledLoops, FullDisks []string
+	// LostPorts has the addresses that could not be reopened after a pause.
+	LostPorts []string
 	// MissingPeers describes the nodes without a connection, if that may be why nobody leads.
 	MissingPeers []string
 	// Conditions need an operator's attention, but leave the broker healthy.
@@ -40,6 +42,9 @@ func (r Report) String() string {
 	text := r.State
 	if len(r.StalledLoops) > 0 {
 		text = StalledLoops(r.StalledLoops) + "; " + text
+	}
+	if len(r.LostPorts) > 0 {
+		text = "cannot listen on " + strings.Join(r.LostPorts, ", ") + ": see the log; " + text
 	}
 	if r.Restriction != "" {
 		text += ", " + r.Restriction

@@ -104,5 +104,6 @@ func Links(links iter.Seq2[string, bool]) (list []admin.Counter) {
 // UnfitToLead describes whether the node avoids leading.
 func UnfitToLead(unfit bool) admin.Counter {
 	return boolGauge("mortarmq_unfit_to_lead", unfit,
-		"1 while this node has a stalled loop or disk, or a wrong clock, and so leads only if no other node can.")
+		"1 while this node has a stalled loop or disk, a wrong clock or a lost port, "+
+			"and so leads only if no other node can.")
 }

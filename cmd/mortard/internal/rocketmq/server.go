@@ -88,6 +88,7 @@ type Options struct {
 // Server is the RocketMQ listener. Its methods may be called from any goroutine.
 type Server struct {
 	grpc     *grpc.Server
+	port     *portpause.Listener
 	listener *listener
 	gateway  *gateway.Gateway
 	receiver *receiver
@@ -106,7 +107,7 @@ func Listen(o Options) (*Server, error) {
 		o.Memory = gateway.NewMemory(nil, budget.Fixed)
 	}
 	stopping, stop := context.WithCancel(context.Background())
-	s := &Server{gateway: newGateway(o.Dial, o.Memory), stop: stop, served: make(chan struct{})}
+	s := &Server{port: tcp, gateway: newGateway(o.Dial, o.Memory), stop: stop, served: make(chan struct{})}
 	log := &warnings{log: o.Logger}
 	s.listener = newListener(o.Sockets.WrapListener(tcp), o.Memory, &s.counters, log)
 	s.listener.connMemory = o.Headroom.OpenConnections(idleConnBytes, headroom.SocketBytes)
@@ -166,6 +167,9 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 
 // Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+
+// LostPorts returns the server's address if it could not be reopened after a pause. It never blocks.
+func (s *Server) LostPorts() []string { return portpause.LostAddrs(s.port) }
 
 // SetDescriptorBudget limits connections and sessions to n file descriptors. What is open stays open.
 func (s *Server) SetDescriptorBudget(n int) {
