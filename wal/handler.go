@@ -50,6 +50,9 @@ type Recovery struct {
 	// partition's newest timestamp in Unix milliseconds, or 0 if unknown.
 	FirstSequences, LastSequences map[StreamID]Sequence
 	LastTimes                     map[StreamID]uint64
+	// FirstStored has the partitions whose oldest segment begins after their first sequence, with that beginning. Either
+	// a file is missing, or the trim that removed it was lost with the checkpoint table.
+	FirstStored map[StreamID]Sequence
 	// LastTopic is the highest topic id with files or records, including topics being deleted, or 0. The metadata must
 	// know it as allocated, or it would be allocated again.
 	LastTopic uint16

@@ -48,6 +48,7 @@ func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, e
 	o.Journal.Stamped, s.replicated, s.hasPeers = o.Replicated, o.Replicated, o.Replicated && !o.Alone
 	op := &recoverer{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, handler: h, result: &Recovery{
 		FirstSequences: map[StreamID]Sequence{}, LastSequences: map[StreamID]Sequence{}, LastTimes: map[StreamID]uint64{},
+		FirstStored: map[StreamID]Sequence{},
 	}}
 	j, err := op.open()
 	if err != nil {

@@ -64,6 +64,9 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 		o.result.LastSequences[st.id] = st.nextAddedSequence - 1
 		if st.id.Kind == Messages {
 			o.result.LastTimes[st.id] = max(o.result.LastTimes[st.id], st.lastTimestampMs)
+			if st.quarantineErr == nil && len(st.segs) > 0 && st.segs[0].base > st.first {
+				o.result.FirstStored[st.id] = st.segs[0].base
+			}
 		}
 	}
 	if err := o.measureFreeSpace(); err != nil {
