@@ -82,6 +82,9 @@ func (e *Engine) recoverShards() (err error) {
 				e.coord.SetBounds(id.Topic, id.Partition, r.FirstSequences[id], last)
 			}
 		}
+		for id, first := range r.FirstStored {
+			e.coord.SetFirstStored(id.Topic, id.Partition, first)
+		}
 		e.shards[i].InitFromRecovery(epoch, r)
 		for _, q := range r.Quarantined {
 			e.coord.SetDamaged(q.Stream.Topic, q.Stream.Partition)
@@ -98,6 +101,11 @@ func (e *Engine) recoverShards() (err error) {
 	}
 	if c := e.opts.cluster; c != nil {
 		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinishedByLog)
+	}
+	for i, r := range recoveries {
+		if r.JournalLost {
+			e.coord.NoteMissingJournal(i)
+		}
 	}
 	if recoveries[0].JournalLost {
 		e.coord.SetJournalLost()

@@ -171,7 +171,7 @@ func (v *survivor) reported(m place) bool { return m.seq < v.holeEnd(m) }
 // holeEnd returns the sequence before which the node reports a loss in a message's partition, or 0.
 func (v *survivor) holeEnd(m place) uint64 {
 	for _, l := range v.losses {
-		if l.Topic == v.s.nameOf(m.topic) && l.Partition == m.partition {
+		if l.Topic == v.s.nameOf(m.topic) && l.Partition == m.partition && l.After == 0 {
 			return l.Before
 		}
 	}

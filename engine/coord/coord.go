@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Options configures a Coordinator. A field that is zero gets the default that its comment gives.
@@ -184,6 +185,7 @@ type Coordinator struct {
 	clock             *delivery.Clock
 	journalFullQueued []atomic.Bool // by journal: the mailbox already has an evJournalFull event
 	stopping          atomic.Bool   // the broker is closing its connections
+	quarantined       atomic.Bool   // nodeStatus.quarantineReason is set
 
 	// turnMu is held by whoever runs a turn. That is normally Run's goroutine. While that goroutine sleeps, it can be a
 	// caller of Lend. turnMu guards every field below that is not atomic.
@@ -215,6 +217,7 @@ type Coordinator struct {
 	definitionHandler *definitionHandler
 	readHandler       *readHandler
 	statsBuilder      *statsBuilder
+	statsScheduler    *statsScheduler
 	loopHost          *loopHost
 }
 
@@ -247,7 +250,7 @@ func (c *Coordinator) newParts(journals Log) {
 	shares := &spreadTopicRules{opts: opts, meta: meta, topicsBeingRedefined: map[uint16]bool{}}
 	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parkedRequests: map[uint64]pendingRequest{}}
 	log := &metaLog{opts: opts, nodeStatus: status, meta: meta, journals: journals, store: c.store,
-		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next()}
+		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next(), noteProgress: loops.noteProgress}
 	c.topics = port.NewRegistryHolder(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, nodeStatus: status, meta: meta, metaLog: log}
@@ -261,10 +264,10 @@ func (c *Coordinator) newParts(journals Log) {
 	c.trims = &localTrims{
 		opts: opts, nodeStatus: status, meta: meta, store: c.store, loopPauser: loops, topicIDs: c.topicIDs,
 		journalOf: place, journalTrimStates: make([]journalTrimState, c.layout.JournalCount),
-		logStarts: map[trim.Key]uint64{},
+		logStarts: map[trim.Key]uint64{}, firstStored: map[trim.Key]wal.Sequence{},
 	}
 	c.trims.salvage = newParcelSalvage(c.trims)
-	c.lossReport = &lossReport{trims: c.trims}
+	c.lossReport = &lossReport{trims: c.trims, lostJournals: map[int]bool{}}
 	c.trimWriter = &trimWriter{
 		nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, changes: changes,
 		localTrims: c.trims, lossReport: c.lossReport, postToCoordinator: post,
@@ -314,6 +317,7 @@ func (c *Coordinator) newParts(journals Log) {
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, loopPauser: loops, sessions: c.sessions,
 		changes: changes, retention: c.retention, membership: c.membership, definitionHandler: c.definitionHandler,
 	}
+	c.statsScheduler = &statsScheduler{builder: c.statsBuilder, mailbox: c.mailbox}
 	c.compaction = &compaction{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
 		topicChanges: changes, features: c.features, retention: c.retention, postToCoordinator: post,
 		ignoredPolicyLogged: map[string]bool{}, ensureSystemTopic: c.catalog.ensureSystemTopic,

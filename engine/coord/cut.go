@@ -84,6 +84,7 @@ func (c *Coordinator) takeCut() (*Cut, error) {
 		cut.Ledgers = append(cut.Ledgers, CutLedger{position, cursors})
 	}
 	for _, t := range c.meta.Topics() {
+		c.pauser.noteProgress()
 		topic := c.topics.BuildTopic(c.meta, t.ID)
 		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {

@@ -34,6 +34,7 @@ func (c *Coordinator) handleEvent(ev *event) {
 	case evProposalRefused:
 		c.pauser.ensurePaused().OnDeadLetterRefused(ev.proposalID, ev.reason)
 	case evCallback:
+		c.mailbox.queuedCallbackCount.Add(-1)
 		ev.callback()
 	}
 }
@@ -56,6 +57,7 @@ func (c *Coordinator) applyRoundAsLeader(journal int, r *wal.Round) {
 
 func (c *Coordinator) handleBatch(b *Batch) {
 	for i := range b.Requests {
+		c.pauser.noteProgress()
 		r := &b.Requests[i]
 		switch payload := b.Payload(r); {
 		case !c.nodeStatus.deposed && port.FollowerMayServe(r.Op, payload):

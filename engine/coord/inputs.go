@@ -98,15 +98,10 @@ func (c *Coordinator) Refused(proposal uint64, reason string) {
 	c.mailbox.postBarrier(event{kind: evProposalRefused, proposalID: proposal, reason: reason})
 }
 
-// Stats returns a snapshot of the state that q asks for.
+// Stats returns the state that q asks for.
 func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 	result := make(chan *Stats, 1)
-	build := func() {
-		if ctx.Err() == nil { // skip requests that have timed out, which pile up while the coordinator is stalled
-			result <- c.statsBuilder.build(q)
-		}
-	}
-	if !c.mailbox.queue.Push(event{kind: evCallback, callback: build}) { // later input may overtake this event
+	if !c.statsScheduler.submit(&statsJob{ctx: ctx, query: q, done: func(s *Stats) { result <- s }}) {
 		return nil, ErrClosed
 	}
 	select {

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 
@@ -11,19 +12,29 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Loss describes a partition that may have lost messages: their segments were deleted, and the copies that compaction
-// or the timer store made are missing.
+// Loss describes a partition that may have lost messages. Either their segments were deleted, and the copies that
+// compaction or the timer store made are missing, or the partition ends before messages that a group has reached.
 type Loss struct {
 	Topic     string
 	Partition uint16
 	// Before is the sequence after the last message that may be missing.
 	Before uint64
+	// After is the partition's last message if only later ones are missing, and otherwise 0.
+	After uint64
 }
 
 // lossReport lists the lost messages that this node discovered when it became leader.
 type lossReport struct {
 	trims     *localTrims
 	published atomic.Pointer[[]Loss]
+	// lostJournals has the journals that recovery found missing. The value is true if no record of the journal's ledger
+	// is left either.
+	lostJournals map[int]bool
+}
+
+// NoteMissingJournal tells the coordinator that recovery found a journal missing. Call it after the last replay.
+func (c *Coordinator) NoteMissingJournal(journal int) {
+	c.lossReport.lostJournals[journal] = !c.pauser.ensurePaused().HasLedgerRecords(journal)
 }
 
 // Losses returns the partitions that have lost messages and have not been purged since. Only the leader knows them. Any
@@ -64,11 +75,13 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	l.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
 		lostBefore := max(s.LostBefore, missing[k])
-		oldest, last := loops.PartitionBounds(t.ID, partition)
+		oldest, last := l.storedBounds(t.ID, partition)
 		lacksParcels := s.LacksParcels(l.hasPeers()) && !delivery.IsHiddenTopic(t.Name)
 		parcelsUnreadable := s.PreparedFirstSeq > s.CommittedFirstSeq &&
 			!l.hasPeers() && !l.canServeParcels(t, partition)
-		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
+		lacksCopies := lacksParcels && (t.Settings.Compacted() || r.mayLackDelayedCopies(k, oldest))
+		if (oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || lacksCopies)) ||
+			(oldest > 1 && r.mayHaveForgottenParcels(t, partition, s)) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
 		if lostBefore > s.LogStart && !l.hasPeers() && !delivery.IsHiddenTopic(t.Name) {
@@ -81,13 +94,66 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 			lostBefore = max(lostBefore, s.CommittedFirstSeq)
 		}
 		if lostBefore > s.LogStart {
-			all = append(all, Loss{t.Name, partition, uint64(lostBefore)})
+			all = append(all, Loss{Topic: t.Name, Partition: partition, Before: uint64(lostBefore)})
 			l.opts.Logger.Error("messages are lost: this node has neither their segments nor their compacted or delayed copies",
 				logevent.MessagesLost.Attr(), "topic", t.Name, "partition", partition, "before", uint64(lostBefore))
 		}
 	})
 	r.published.Store(&all)
 	return holes
+}
+
+// mayLackDelayedCopies reports whether delayed messages may be gone from a partition whose segments were removed up to
+// the sequence oldest without a trim.Receipt. A full follower does that to ranges without delayed messages, but only
+// after a parcel that it has.
+func (r *lossReport) mayLackDelayedCopies(k trim.Key, oldest wal.Sequence) bool {
+	l := r.trims
+	_, journalLost := r.lostJournals[l.journalOf(k.Topic, k.Partition)]
+	return !l.hasPeers() && (journalLost || !l.salvage.hasTimerParcelBefore(k, oldest))
+}
+
+// mayHaveForgottenParcels reports whether a trimmed partition may have had parcels of which no trace is left, because
+// the ledgers with its trim.Plan and its trim.Receipt are lost.
+func (r *lossReport) mayHaveForgottenParcels(t *metadata.Topic, partition uint16, s trim.State) bool {
+	l := r.trims
+	if l.hasPeers() || !r.lostJournals[0] || !r.lostJournals[l.journalOf(t.ID, partition)] {
+		return false
+	}
+	keepsCopies := t.Settings.Compacted() || !t.Settings.Retention.Unread
+	return keepsCopies && s.CommittedFirstSeq > 1 && !delivery.IsHiddenTopic(t.Name) &&
+		l.meta.TopicByName(parcelTopicOf(t)) != nil
+}
+
+// addRewinds logs and publishes the losses that only the groups' cursors reveal. Nothing records them, because new
+// messages take their sequences, so the report ends with the next start.
+func (r *lossReport) addRewinds(rewinds []delivery.Rewind) {
+	all := slices.Clone(r.list())
+	known := len(all)
+	indexes := make(map[Loss]int, known) // by topic and partition
+	for i, loss := range all {
+		indexes[Loss{Topic: loss.Topic, Partition: loss.Partition}] = i
+	}
+	for _, rewind := range rewinds {
+		loss := Loss{Topic: r.trims.meta.Topic(rewind.Topic).Name, Partition: rewind.Partition}
+		i, listed := indexes[loss]
+		if !listed {
+			i, indexes[loss] = len(all), len(all)
+			loss.After = uint64(rewind.Last)
+			all = append(all, loss)
+		}
+		if i >= known { // leave a range that must be purged as it is
+			all[i].Before = max(all[i].Before, uint64(rewind.Reached)+1)
+		}
+	}
+	slices.SortFunc(all[known:], func(a, b Loss) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	for _, loss := range all[known:] {
+		r.trims.opts.Logger.Error("messages are lost: the partition ends before messages that a group has reached",
+			logevent.MessagesLost.Attr(), "topic", loss.Topic, "partition", loss.Partition, "before", loss.Before,
+			"after", loss.After)
+	}
+	r.published.Store(&all)
 }
 
 // forgetRemovedLosses forgets the losses whose messages have since been purged, have expired or were deleted.

@@ -20,6 +20,8 @@ type mailbox struct {
 	loops              []*delivery.Loop
 	inboxLoad          port.InboxLoad
 	queuedBarrierCount atomic.Int64 // how many queued events later input must not overtake
+	// queuedCallbackCount counts the queued evCallback events. They may take long, so no turn runs inline meanwhile.
+	queuedCallbackCount atomic.Int64
 }
 
 type eventKind uint8
@@ -61,7 +63,19 @@ func (m *mailbox) postBarrier(ev event) bool {
 }
 
 // postFunc queues f to run on the coordinator's goroutine. Input that arrives later does not overtake it.
-func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCallback, callback: f}) }
+func (m *mailbox) postFunc(f func()) { m.tryPostFunc(f) }
+
+// tryPostFunc is like postFunc, and reports false if the coordinator has ended.
+func (m *mailbox) tryPostFunc(f func()) bool {
+	m.queuedCallbackCount.Add(1)
+	return m.postBarrier(event{kind: evCallback, callback: f})
+}
+
+// postQuery is like tryPostFunc for a function that changes nothing, and that later input may overtake.
+func (m *mailbox) postQuery(f func()) bool {
+	m.queuedCallbackCount.Add(1)
+	return m.queue.Push(event{kind: evCallback, callback: f})
+}
 
 func (m *mailbox) postReadResult(req *wal.ReadRequest) {
 	if !m.postBarrier(event{kind: evReadDone, finishedRead: req}) {

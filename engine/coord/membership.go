@@ -76,6 +76,7 @@ const (
 
 // createGroupRunner creates the state machine of a group from the group's committed metadata.
 func (m *membership) createGroupRunner(g *metadata.Group) {
+	m.loopPauser.noteProgress()
 	st := group.State{
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		LastOwnership: g.LastOwnership, LastMember: g.LastMember,
@@ -333,10 +334,13 @@ func (m *membership) tick() (next time.Duration, due bool) {
 	if mutant.Is("notice-before-commit") {
 		m.admitStartedMembers()
 	}
-	for len(m.deadlines) > 0 {
+	for ticked := 0; len(m.deadlines) > 0; ticked++ {
 		h := m.deadlines[0]
 		if h.deadline > m.nodeStatus.leaseNow {
 			return h.deadline, true
+		}
+		if ticked < len(m.groupsByID) { // a group that stays due forever must still count as a stall
+			m.loopPauser.noteProgress()
 		}
 		for _, s := range h.subs {
 			if s.Member != 0 {

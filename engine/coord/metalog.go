@@ -14,6 +14,8 @@ import (
 // metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. It is the only
 // component that changes the metadata, and it keeps the topic registry up to date with those changes.
 type metaLog struct {
+	noteProgress func() // see loopPauser.noteProgress
+
 	opts       *Options
 	nodeStatus *nodeStatus
 	meta       *metadata.State
@@ -97,6 +99,7 @@ func (l *metaLog) applyCommitted(r *wal.Round, e *wal.Entry) error {
 	data := r.Data(e)
 	var rec wal.Record
 	for range e.Count {
+		l.noteProgress()
 		data = data[wal.PeekRecord(data, &rec):]
 		if l.nodeStatus.quarantineReason != "" {
 			return nil

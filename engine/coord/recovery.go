@@ -18,6 +18,7 @@ func (c *Coordinator) Quarantine(reason string) {
 		return
 	}
 	c.nodeStatus.quarantineReason = reason
+	c.quarantined.Store(true)
 	c.copyStatusToLoops()
 	c.opts.Logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(),
 		"reason", reason)
@@ -139,6 +140,7 @@ func (c *Coordinator) Recovered() error {
 		c.membership.createGroupRunner(g)
 	}
 	c.pauser.pauseAndGetControl().FinishRecovery()
+	c.lossReport.addRewinds(c.pauser.ensurePaused().TakeRewinds())
 	c.trims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, _ trim.State) {
 		c.pauser.ensurePaused().DropRemovedMessages(t.ID, partition)
 	})

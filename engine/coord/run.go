@@ -67,7 +67,8 @@ func (c *Coordinator) Lend() {
 func (c *Coordinator) tryInlineTurn() {
 	dueEarlier := false
 	if c.turnMu.TryLock() {
-		if c.runGoroutineAsleep {
+		// A callback may walk through all cursors. The caller would be silent meanwhile, and count as stalled.
+		if c.runGoroutineAsleep && c.mailbox.queuedCallbackCount.Load() == 0 {
 			next, due := c.runTurn()
 			c.metaLog.journalsNeedWake = false
 			dueEarlier = due && next < c.wakeAt

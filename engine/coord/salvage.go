@@ -128,7 +128,7 @@ func (v *parcelSalvage) tryServeFromSegments(k trim.Key, lost []compact.ParcelRo
 	for _, row := range lost {
 		needed, isLost[row.First] = min(needed, row.First), true
 	}
-	oldest, last := l.loopPauser.ensurePaused().PartitionBounds(t.ID, k.Partition)
+	oldest, last := l.storedBounds(t.ID, k.Partition)
 	first := max(oldest, s.FirstToKeepWithoutParcels(), s.LostBefore)
 	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(t.ID, k.Partition), parcelTopicOf(t)) {
 		switch {

@@ -1,6 +1,9 @@
 package coord
 
-import "errors"
+import (
+	"context"
+	"errors"
+)
 
 // Snapshots holds the snapshots that are sent to a node during its catch-up. The receiver owns the slices.
 type Snapshots struct {
@@ -18,9 +21,30 @@ var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the led
 // Snapshot takes snapshots of the metadata and of a journal's cursors, and passes them to done on the coordinator's
 // goroutine. They include all rounds that were passed to CommitRound before the call.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.mailbox.postBarrier(event{kind: evCallback, callback: func() { done(c.takeSnapshots(journal)) }}) {
+	c.SnapshotContext(context.Background(), journal, done)
+}
+
+// SnapshotContext is like Snapshot. If ctx ends before the work has begun, done gets its error instead.
+func (c *Coordinator) SnapshotContext(ctx context.Context, journal int, done func(Snapshots, error)) {
+	queued := c.mailbox.tryPostFunc(func() {
+		if err := ctx.Err(); err != nil {
+			done(Snapshots{}, err)
+			return
+		}
+		done(c.takeSnapshots(journal))
+	})
+	if !queued {
 		done(Snapshots{}, ErrClosed)
 	}
+}
+
+// CheckSnapshots returns an error if the metadata or a ledger cannot be trusted, so that Snapshot would fail. It does
+// not wait for the coordinator. Any goroutine may call it.
+func (c *Coordinator) CheckSnapshots() error {
+	if c.quarantined.Load() || c.Trouble() != "" {
+		return errNoSnapshots
+	}
+	return nil
 }
 
 func (c *Coordinator) takeSnapshots(journal int) (Snapshots, error) {

@@ -97,6 +97,7 @@ func (c *Coordinator) applyRoundAsFollower(journal int, r *wal.Round) {
 			continue
 		}
 		for data := r.Data(e); len(data) > 0; {
+			c.pauser.noteProgress()
 			data = data[wal.PeekRecord(data, &rec):]
 			c.nodeStatus.followerApplyErr = c.applyMetadataAsFollower(&rec)
 			if c.nodeStatus.followerApplyErr != nil {

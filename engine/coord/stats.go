@@ -43,6 +43,9 @@ var Everything = Query{Topics: true, Groups: true}
 // Stats is an immutable snapshot of the coordinator's state. Topics, groups, members and partitions are sorted by id. A
 // standby coordinator reports the committed state as far as it has received it. It lacks what is never written to a
 // log, such as which members are connected and which assignments they have confirmed.
+//
+// Each topic and each group is described as of one instant. A large result is collected over several turns, groups
+// first, so a topic's figures may be newer than those of its groups.
 type Stats struct {
 	// Epoch is the leader epoch. MutationID is the id of the last metadata mutation that was applied.
 	Epoch      uint32

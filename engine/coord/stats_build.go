@@ -27,43 +27,27 @@ type statsBuilder struct {
 	scratchParts []delivery.GroupPartitionStats
 }
 
-func (b *statsBuilder) build(q Query) *Stats {
+// newStats returns statistics that have only the state of the metadata.
+func (b *statsBuilder) newStats() *Stats {
 	s := &Stats{
 		Epoch: uint32(b.nodeStatus.epoch), MutationID: b.meta.MutationID(), FeatureLevel: b.meta.FeatureLevel(),
 		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
-	defer func() {
-		// Collect these last, because they need the delivery loops paused. The loops can then keep running while topic
-		// and group names are filtered.
-		s.E2E = Quantiles(b.loopPauser.ensurePaused().PublishToAckLatency())
-		s.Transactions = TxStats(b.loopPauser.ensurePaused().NativeTransactions().Stats())
-		s.KafkaTransactions = KafkaTxStats(b.loopPauser.ensurePaused().KafkaTransactions().Stats())
-		s.Jobs = JobStats(b.loopPauser.ensurePaused().JobStats())
-	}()
 	if b.nodeStatus.quarantineReason != "" {
 		s.MetadataState, s.MetadataReason = "quarantined", b.nodeStatus.quarantineReason
-		return s
-	}
-	if reason := cmp.Or(b.nodeStatus.logFailure, b.metaLog.readOnlyReason); reason != "" {
+	} else if reason := cmp.Or(b.nodeStatus.logFailure, b.metaLog.readOnlyReason); reason != "" {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
-	// The lists are large, so allocate each once, before the delivery loops are paused.
-	topics, groups := b.selectedTopics(&q), b.selectedGroups(&q)
-	s.Topics, s.Groups = slices.Grow(s.Topics, len(topics)), slices.Grow(s.Groups, len(groups))
-	if len(topics) > 0 {
-		b.loopPauser.ensurePaused().CountParcels(b.meta, b.nodeStatus.monotonicNow)
-	}
-	for _, t := range topics {
-		s.Topics = append(s.Topics, b.topicStats(t))
-	}
-	if b.nodeStatus.isFollower {
-		b.addFollowerGroups(s, groups, &q)
-		return s
-	}
-	for _, g := range groups {
-		s.Groups = append(s.Groups, q.trim(b.groupStats(g, b.membership.groupsByID[g.ID], &q)))
-	}
 	return s
+}
+
+// addTotals adds the figures that belong to no topic or group.
+func (b *statsBuilder) addTotals(s *Stats) {
+	loops := b.loopPauser.ensurePaused()
+	s.E2E = Quantiles(loops.PublishToAckLatency())
+	s.Transactions = TxStats(loops.NativeTransactions().Stats())
+	s.KafkaTransactions = KafkaTxStats(loops.KafkaTransactions().Stats())
+	s.Jobs = JobStats(loops.JobStats())
 }
 
 func (b *statsBuilder) selectedTopics(q *Query) (topics []*metadata.Topic) {
@@ -204,34 +188,6 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	}
 	b.addDeliveryStats(&gs, q)
 	return gs
-}
-
-// addFollowerGroups appends to s.Groups, on a follower, the selected groups. It also computes
-// PartitionStats.Depth for the topics in s. That depends on all their groups, even those that q does not select.
-func (b *statsBuilder) addFollowerGroups(s *Stats, selected []*metadata.Group, q *Query) {
-	isSelected := make(map[*metadata.Group]bool, len(selected))
-	for _, g := range selected {
-		isSelected[g] = true
-	}
-	topics := make(map[uint16]*TopicStats, len(s.Topics))
-	for i := range s.Topics {
-		topics[s.Topics[i].ID] = &s.Topics[i]
-	}
-	for _, g := range b.meta.Groups() {
-		t, wanted := topics[g.Topic], isSelected[g]
-		if t == nil && !wanted {
-			continue
-		}
-		gs := b.followerGroupStats(g, q)
-		if t != nil {
-			for i := range min(len(t.Parts), len(gs.Parts)) {
-				t.Parts[i].Depth = max(t.Parts[i].Depth, gs.Parts[i].Lag)
-			}
-		}
-		if wanted {
-			s.Groups = append(s.Groups, q.trim(gs))
-		}
-	}
 }
 
 // followerGroupStats describes a group from the metadata and the ledgers alone.

@@ -38,6 +38,8 @@ type localTrims struct {
 	// reconstructedPlans stands in for the trim plans that were lost with journal 0, until new ones are committed.
 	reconstructedPlans map[trim.Key]trim.Plan
 	salvage            parcelSalvage
+	// firstStored has the sequences of Coordinator.SetFirstStored. Its keys have no incarnation.
+	firstStored map[trim.Key]wal.Sequence
 
 	logStartsMu sync.RWMutex
 	logStarts   map[trim.Key]uint64 // see Coordinator.LogStart
@@ -129,6 +131,7 @@ func (l *localTrims) forEachTrimmedPartition(visit func(*metadata.Topic, uint16,
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
+			l.loopPauser.noteProgress()
 			if s := l.stateCorrectedForLosses(t, i); s != (trim.State{CommittedFirstSeq: 1}) &&
 				l.topicIDs.journalHasSameIncarnation(t.ID, i) {
 				visit(t, i, s)
@@ -371,7 +374,7 @@ func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Seq
 			first = max(s.UnconditionalFirstSeq, s.LogStart, s.ReleasedBefore)
 		}
 		_, last := c.pauser.ensurePaused().PartitionBounds(t.ID, partition)
-		if last == 0 && t.Settings.Compacted() && !c.nodeStatus.isFollower && s.LacksParcels(false) {
+		if last == 0 && !delivery.IsHiddenTopic(t.Name) && !c.nodeStatus.isFollower && s.LacksParcels(false) {
 			// The partition has neither segments nor pending rounds, so nothing before the trim can be served.
 			// lossReport reports the loss.
 			first = s.CommittedFirstSeq

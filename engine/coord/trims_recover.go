@@ -13,6 +13,20 @@ import (
 // parcels.
 func (c *Coordinator) SetJournalLost() { c.trims.reconstructLostPlans() }
 
+// SetFirstStored tells the coordinator that a partition's oldest segment begins at the sequence first, which is later
+// than SetBounds has said. That is so after a lost journal, whose checkpoint table knew of the trims.
+func (c *Coordinator) SetFirstStored(topic, partition uint16, first wal.Sequence) {
+	if !c.trims.hasPeers() { // otherwise the gap is repaired
+		c.trims.firstStored[trim.Key{Topic: topic, Partition: partition}] = first
+	}
+}
+
+// storedBounds returns the first and the last sequence that a partition's segments really have.
+func (l *localTrims) storedBounds(topic, partition uint16) (oldest, last wal.Sequence) {
+	oldest, last = l.loopPauser.ensurePaused().PartitionBounds(topic, partition)
+	return max(oldest, l.firstStored[trim.Key{Topic: topic, Partition: partition}]), last
+}
+
 // reconstructLostPlans creates a trim.Plan for each trim whose plan may have been lost. Without a plan the trim would
 // not wait for parcels, and could delete the only copy of messages. With the reconstructed plan, it deletes segments
 // only as far as parcels replace them or they are already gone.
@@ -22,7 +36,7 @@ func (l *localTrims) reconstructLostPlans() {
 	for journal := range l.journalTrimStates {
 		onlyInSegments := map[compact.ParcelRow]bool{} // lost parcels whose messages the segments still have
 		for _, row := range loops.MissingParcels(journal) {
-			oldest, _ := loops.PartitionBounds(row.Topic, row.Partition)
+			oldest, _ := l.storedBounds(row.Topic, row.Partition)
 			onlyInSegments[row] = oldest > 0 && oldest <= row.First
 		}
 		for _, hidden := range []string{compact.ParcelTopic, delivery.TimerTopic} {
@@ -38,7 +52,7 @@ func (l *localTrims) reconstructLostPlans() {
 	hasTimerTopic := l.meta.TopicByName(delivery.TimerTopic) != nil
 	l.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
-		oldest, last := loops.PartitionBounds(t.ID, partition)
+		oldest, last := l.storedBounds(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
 		// Only a partition in journal 0 can have lost every trace of its parcels. In any other journal, the
 		// trim.Receipt that records them would have survived.

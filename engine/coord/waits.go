@@ -15,7 +15,7 @@ func (c *Coordinator) SampleWaits(ctx context.Context) (waits.Sample, error) {
 			result <- c.pauser.ensurePaused().SampleWaits()
 		}
 	}
-	if !c.mailbox.queue.Push(event{kind: evCallback, callback: take}) {
+	if !c.mailbox.postQuery(take) {
 		return waits.Sample{}, ErrClosed
 	}
 	select {

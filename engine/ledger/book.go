@@ -20,6 +20,8 @@ type Book struct {
 	// gateway's lease expires, that does not count as a failed attempt.
 	Hosted func(group uint16, member uint64) bool
 
+	onProgress progressFunc
+
 	sharedState
 	cursors               map[cursorMapKey]*Cursor
 	cursorCountByGroup    map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
@@ -107,7 +109,10 @@ func (b *Book) compactAndSortCursors() {
 		b.dropRemovedCursors()
 	}
 	if b.cursorListUnsorted {
-		slices.SortFunc(b.cursorList, func(x, y *Cursor) int { return x.key.Compare(y.key) })
+		slices.SortFunc(b.cursorList, func(x, y *Cursor) int {
+			b.onProgress.report()
+			return x.key.Compare(y.key)
+		})
 		b.cursorListUnsorted = false
 	}
 }
@@ -364,6 +369,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 // next deadline, or a negative value if there is none.
 func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	for b.cursorsByWakeTime.minKey() <= now {
+		b.onProgress.report()
 		c := b.cursorsByWakeTime.items[0].cursor
 		c.expireLeases(now)
 		b.markReadyIfRetryDue(c, now, fx)
@@ -460,6 +466,7 @@ func (b *Book) nextDeferralTime() time.Duration {
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {
+		b.onProgress.report()
 		c.retries.restoreAfterReplay(now, wallMs, func(e *openMessage) { fx.reportExhausted(c, e) })
 		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.markReadyIfRetryDue(c, now, fx)

@@ -76,6 +76,7 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 	dst = binary.BigEndian.AppendUint32(dst, 0)
 	n := uint32(0)
 	for _, c := range all {
+		b.onProgress.report()
 		if !b.replayFinished {
 			c.openSet.shrink() // free unused memory; after Restore, expireLeases does this
 		}

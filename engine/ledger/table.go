@@ -37,6 +37,7 @@ type Table struct {
 	sizeBytes      int
 	reservedGrowth tableGrowth
 	onRowChanged   func(key string, value []byte)
+	onProgress     progressFunc
 }
 
 type tableRow struct {
@@ -74,6 +75,7 @@ func (t *Table) Get(key []byte) (value []byte, ok bool) {
 func (t *Table) All() iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for r := t.oldest; r != nil && yield(r.key, r.value); {
+			t.onProgress.report()
 			r = r.newer
 		}
 	}

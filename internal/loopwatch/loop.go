@@ -19,8 +19,11 @@ type Pulse struct {
 // Beat records progress.
 func (p *Pulse) Beat() { p.beats.Add(1) }
 
-// WaitFor runs wait, in which the loop waits for another watched loop. That one may be merely busy, and is reported
-// itself if it is not, so the wait counts as a stall only after MaxWait.
+// Beats returns how often Beat was called.
+func (p *Pulse) Beats() uint64 { return p.beats.Load() }
+
+// WaitFor runs wait, in which the loop waits for one of Loop.Awaits. That one is reported itself if it stalls, so the
+// wait counts as a stall only after MaxWait without progress in any of them.
 func (p *Pulse) WaitFor(wait func()) {
 	p.waiting.Store(true)
 	wait()
@@ -33,6 +36,8 @@ type Loop struct {
 	// Name is what operators see, such as "shard 2".
 	Name  string
 	Pulse *Pulse
+	// Awaits has the loops that this one may wait for in Pulse.WaitFor.
+	Awaits []*Pulse
 	// Wake makes the loop beat soon unless it is blocked. It must not block, and is nil if the loop has its own timer.
 	Wake func()
 	// Frame is part of a function name by which the stacks of the goroutines that run the loop are recognized.

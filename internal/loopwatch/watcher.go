@@ -22,9 +22,9 @@ type Watcher struct {
 
 type watched struct {
 	Loop
-	beats   uint64
-	silence time.Duration
-	stalled bool
+	beats, awaitedBeats uint64
+	silence             time.Duration
+	stalled             bool
 }
 
 // Check looks at the loops that are running now, and returns those that have stalled or recovered since the last call.
@@ -32,11 +32,11 @@ type watched struct {
 func (w *Watcher) Check(running []Loop) (stalled, recovered []Loop) {
 	w.update(running)
 	for _, l := range w.watched {
-		if beats := l.Pulse.beats.Load(); beats != l.beats {
+		if l.takeProgress() {
 			if l.stalled {
 				recovered = append(recovered, l.Loop)
 			}
-			l.beats, l.silence, l.stalled = beats, 0, false
+			l.silence, l.stalled = 0, false
 			continue
 		}
 		l.silence += CheckEvery
@@ -49,6 +49,17 @@ func (w *Watcher) Check(running []Loop) (stalled, recovered []Loop) {
 		}
 	}
 	return stalled, recovered
+}
+
+// takeProgress reports whether the loop has made progress since the last call, or waits for one that has.
+func (l *watched) takeProgress() bool {
+	beats, awaitedBeats := l.Pulse.Beats(), uint64(0)
+	for _, p := range l.Awaits {
+		awaitedBeats += p.Beats()
+	}
+	progressed := beats != l.beats || (l.Pulse.waiting.Load() && awaitedBeats != l.awaitedBeats)
+	l.beats, l.awaitedBeats = beats, awaitedBeats
+	return progressed
 }
 
 func (l *watched) limit() time.Duration {
@@ -71,7 +82,7 @@ func (w *Watcher) update(running []Loop) {
 	for _, l := range running {
 		if listed[l.Pulse] {
 			// The first check finds a change, so that silence begins with it.
-			w.watched = append(w.watched, &watched{Loop: l, beats: l.Pulse.beats.Load() - 1})
+			w.watched = append(w.watched, &watched{Loop: l, beats: l.Pulse.Beats() - 1})
 		}
 	}
 }

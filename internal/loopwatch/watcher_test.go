@@ -85,3 +85,20 @@ func TestLoop_StacksShowWhereItIsBlocked(t *testing.T) {
 		t.Errorf("stacks: %s", stacks)
 	}
 }
+
+func TestWatcher_AWaitLastsAsLongAsTheAwaitedLoopMakesProgress(t *testing.T) {
+	var w Watcher
+	var waiter, worker Pulse
+	loop := Loop{Pulse: &waiter, Awaits: []*Pulse{&worker}}
+	waiter.WaitFor(func() {
+		if took := untilStalled(&w, time.Hour, worker.Beat, loop); took != 0 {
+			t.Errorf("reported after %v", took)
+		}
+		if took := untilStalled(&w, time.Hour, func() {}, loop); took != MaxWait {
+			t.Errorf("once the work has stopped, it is reported after %v", took)
+		}
+	})
+	if took := untilStalled(&w, time.Hour, worker.Beat, loop); took != StallAfter {
+		t.Errorf("a loop that does not wait is reported after %v", took)
+	}
+}

@@ -93,6 +93,7 @@ func (a *advisoryLeaseSaver) saveAll() (saved int) {
 	}
 	var readers []*groupReader
 	for _, cur := range d.ledger.stateMachine.Cursors() {
+		d.service.noteProgressOf(d)
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && cur.InFlight() > 0 && a.appliesTo(rd) {
 			readers = append(readers, rd)
 		}

@@ -86,3 +86,19 @@ func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 	}
 	r.wantSums()
 }
+
+func TestCheckpoint_AnInlineTurnLeavesItToTheLoop(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.s.paused, r.d.canRunInline = false, true
+	r.d.ledger.recordsSinceCheckpoint = checkpointIntervalRecords
+	ran := false
+	r.d.Do(func() { ran = true })
+	r.d.Lend()
+	if !ran || len(r.store.snapshots) != 0 {
+		t.Fatalf("the inline turn has run: %t, and saved %d checkpoints", ran, len(r.store.snapshots))
+	}
+	r.d.Step()
+	if len(r.store.snapshots) != 1 {
+		t.Errorf("the loop's own turn has saved %d checkpoints", len(r.store.snapshots))
+	}
+}

@@ -72,6 +72,7 @@ func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 	return func(yield func(*groupReader) bool) {
 		for _, s := range g.readerSets {
 			for _, rd := range s.readers {
+				rd.loop.service.noteProgress()
 				if !yield(rd) {
 					return
 				}
@@ -178,6 +179,7 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 
 // openReader adds the reader of the next partition to a set.
 func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *groupReader {
+	s.noteProgress()
 	p := s.ensurePartition(g.topic, uint16(len(set.readers)))
 	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
@@ -208,6 +210,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 // closeReaderSet stops a set's readers and removes their cursors.
 func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
+		s.noteProgress()
 		rd.loop.detachOwner(rd, true)
 		rd.loop.deadLetterWriter.Abandon(&rd.deadLetters)
 		rd.part.removedCursorTotals = addCursorCounts(rd.part.removedCursorTotals, rd.cur.Stats().Run)

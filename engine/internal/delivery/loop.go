@@ -125,6 +125,9 @@ type turnDriver struct {
 	// itself.
 	canRunInline bool
 	wakeAt       time.Duration
+	// isInlineTurn is set while Lend runs a turn. Such a turn saves no checkpoint: its thread belongs to a shard or an
+	// event loop, which would be silent while every cursor is encoded.
+	isInlineTurn bool
 	// hasConsumersOrFetches is set while there are subscriptions or fetches, so that new messages must wake the loop.
 	hasConsumersOrFetches atomic.Bool
 	unflushedJournals     unflushedJournals
@@ -146,6 +149,7 @@ func newLoop(s *Service, journal int) *Loop {
 		pauseRequester:   pauseRequester{paused: &s.paused, requestPause: cfg.Host.RequestPause},
 		deliveryIDIssuer: deliveryIDIssuer{lastBlockEnd: &s.lastDeliveryIDBlockEnd, state: &s.state},
 	}
+	d.ledger.stateMachine.ReportProgressTo(func() { s.noteProgressOf(d) })
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.diskReads = newDiskReads(d)
 	d.chunkReclaimer.loop = d
@@ -242,14 +246,16 @@ func (d *Loop) Lend() {
 	early := false
 	if d.turnLock.TryLock() {
 		if d.canRunInline && d.service.pauseLock.TryRLock() {
+			d.isInlineTurn = true
 			next, _ := d.takeTurn()
+			d.isInlineTurn = false
+			early = next < d.wakeAt || d.ledger.checkpointDue()
 			d.service.pauseLock.RUnlock()
-			early = next < d.wakeAt
 		}
 		d.turnLock.Unlock()
 	}
 	if early {
-		// The inline turn has set a timer that is due before Run's goroutine would wake by itself.
+		// The inline turn has left a checkpoint, or a timer that is due before Run's goroutine would wake by itself.
 		d.inbox.Rouse()
 	} else {
 		d.inbox.Nudge()
@@ -274,7 +280,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 			at, due = d.nextDueWhileFrozen()
 		}
 	} else {
-		if d.ledger.checkpointDue() {
+		if d.ledger.checkpointDue() && !d.isInlineTurn {
 			d.saveCursorCheckpoint(d.ledger)
 		}
 		if d.ledger.releaseHeldRecords(d.service.cfg.Journals, d.leaseNow) {
@@ -338,7 +344,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	next = container.EarlierDeadline(next, d.service.kafkaTxns.Tick(d.journal, now))
 	next = container.EarlierDeadline(next, d.nextMonotonicDeadline())
 	d.proposeLedgerRecords(l)
-	if l.checkpointDue() {
+	if l.checkpointDue() && !d.isInlineTurn {
 		d.saveCursorCheckpoint(l)
 	}
 	if l.awaitsRetry {

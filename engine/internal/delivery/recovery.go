@@ -93,6 +93,7 @@ func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	return func(yield func(*ledger.Cursor) bool) {
 		for _, d := range s.loops {
 			for _, cur := range d.ledger.stateMachine.Cursors() {
+				s.noteProgress()
 				if !yield(cur) {
 					return
 				}
@@ -120,6 +121,7 @@ func (s *Service) FinishRecovery() {
 	for _, d := range s.loops {
 		l := d.ledger
 		for _, cur := range slices.Clone(l.stateMachine.Cursors()) {
+			s.noteProgress()
 			if s.groups.readerOf(cur.Key()) == nil {
 				// the cursor's group or member was deleted, but the ledger had not recorded that yet
 				l.stateMachine.Forget(cur)
@@ -195,6 +197,25 @@ func (d *Loop) rewindCursorIfBeyondEnd(rd *groupReader) {
 		logevent.CursorRewound.Attr())
 	d.deadLetterWriter.Abandon(&rd.deadLetters)
 	rd.cur.Truncate(last)
+	d.service.rewinds = append(d.service.rewinds, Rewind{rd.part.topic, rd.part.id, rd.part.Last, wal.Sequence(cursor)})
+}
+
+// Rewind describes a cursor that had reached the sequence Reached, although its partition ends at Last.
+type Rewind struct {
+	Topic, Partition uint16
+	Last, Reached    wal.Sequence
+}
+
+// TakeRewinds returns and forgets the cursors that FinishRecovery has moved back to the ends of their partitions.
+func (s *Service) TakeRewinds() []Rewind {
+	rewinds := s.rewinds
+	s.rewinds = nil
+	return rewinds
+}
+
+// HasLedgerRecords reports whether any record of a journal's ledger was applied, or included in its checkpoint.
+func (s *Service) HasLedgerRecords(journal int) bool {
+	return s.loops[journal].ledger.lastAppliedSeq > 0
 }
 
 // applyFollowerRound applies a committed round while another node leads.

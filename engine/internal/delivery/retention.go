@@ -23,6 +23,7 @@ func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequenc
 		if p == nil {
 			continue
 		}
+		s.noteProgress()
 		if stable := p.StableEnd(); stable < p.Last {
 			list[i] = stable + 1
 		}

@@ -80,6 +80,7 @@ func (k leaseSaver) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
 func (k leaseSaver) saveAll(done func(error)) {
 	d, saved := k.loop, k.loop.advisoryLeaseSaver.saveAll()
 	for _, cur := range d.ledger.stateMachine.Cursors() {
+		d.service.noteProgressOf(d)
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
 			d.service.state.servesConsumers() {
 			saved += k.savedLeasesOf(rd).SaveAllWithGrace(func(member uint64) time.Duration {

@@ -116,6 +116,7 @@ type Service struct {
 	committingResets       []*groupReset
 	scanningResets         []*groupReset
 	activeResetCount       int
+	rewinds                []Rewind
 	nextMultiStepRefusalAt time.Duration // when RefuseJournalCommitWaiters may walk through all groups again
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // loops take blocks of ids from this counter; see deliveryIDIssuer
@@ -165,6 +166,24 @@ func (s *Service) Pause() {
 		s.CoordinatorPulse.Beat()
 		d.drainInbox()
 	}
+}
+
+// noteProgress shows the watcher of stalled loops that the coordinator has done one step of a long task, such as a walk
+// through all cursors. It does nothing outside a pause.
+func (s *Service) noteProgress() {
+	if s.paused {
+		s.CoordinatorPulse.Beat()
+	}
+}
+
+// noteProgressOf records one step of a loop's long task for whoever runs it: the coordinator during a pause, or else
+// the loop itself.
+func (s *Service) noteProgressOf(d *Loop) {
+	if s.paused {
+		s.CoordinatorPulse.Beat()
+		return
+	}
+	d.pulse.Beat()
 }
 
 // Paused reports whether the loops are paused. Only the coordinator may call it, with or without a pause.

@@ -128,6 +128,7 @@ func (s *Service) FillGroupStats(g *GroupStats) {
 	for n, set := range gd.readerSets {
 		lag := uint64(0)
 		for i, rd := range set.readers {
+			s.noteProgress()
 			cs := rd.cur.Stats()
 			due := rd.loop.countDue(rd.cur, rd.part, cs.Unsettled)
 			g.Due += due
@@ -194,6 +195,7 @@ func (s *Service) FillFollowerGroupStats(g *GroupStats) {
 			if cur == nil {
 				continue
 			}
+			s.noteProgress()
 			cs := cur.Stats()
 			p := s.existingPartition(g.TopicID, part)
 			if p != nil && ledgerSeq(p.Last) > cs.Last { // a follower does not report new messages to its cursors
@@ -269,6 +271,7 @@ func (s *Service) FillTopicStats(t *TopicStats) {
 		if p == nil {
 			continue
 		}
+		s.noteProgress()
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
 		if p.compactionState != nil && p.First > 0 {
 			t.Parts[i].FirstSeq = uint64(p.compactionState.ReportedFirstSeq())
