@@ -41,6 +41,8 @@ type catchupReceiver struct {
 	// requestRetryAt is when to repeat the request if nothing arrives, or 0.
 	requestRetryAt time.Duration
 	lastFrameAt    time.Duration
+	// storedRoundCount is how many rounds the shard had stored when postponeRetryWhileStoring last looked.
+	storedRoundCount uint64
 	// afterProgressSaved is set if saving the progress file failed for lack of disk space or file descriptors. The save
 	// is retried at saveRetryAt, and this function is called when it succeeds.
 	afterProgressSaved func()
@@ -76,6 +78,15 @@ func (c *catchupReceiver) releaseHeldFrames() {
 		}
 	}
 	c.heldFrames = nil
+}
+
+// postponeRetryWhileStoring keeps a transfer alive while the shard stores rounds. The source is silent while it waits
+// for those to be acknowledged, or for a request that follows a refill. A new request would discard the queued frames.
+func (c *catchupReceiver) postponeRetryWhileStoring(now time.Duration, storedRoundCount uint64) {
+	if storedRoundCount != c.storedRoundCount && c.stage == catchupReceiving && c.transfer != (peerwire.Transfer{}) {
+		c.requestRetryAt = max(c.requestRetryAt, now+catchupRetryInterval)
+	}
+	c.storedRoundCount = storedRoundCount
 }
 
 const (
@@ -413,6 +424,7 @@ func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 			continue
 		}
 		n.reclaimDamagedDataSpace(now, c)
+		c.postponeRetryWhileStoring(now, shards.CommittedRoundCount(log))
 		if now >= c.requestRetryAt && c.transfer != (peerwire.Transfer{}) {
 			c.requestRetryAt = lastBulkDataAt(n.opts.Peers, c.request.Leader, c.lastFrameAt, now) + catchupRetryInterval
 		}

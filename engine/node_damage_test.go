@@ -578,6 +578,7 @@ func TestNode_ADamagedNodeStaysSuspectOverRestarts(t *testing.T) {
 			topic := c.declare("orders", 1)
 			c.commitAll(topic.TopicID, 1, 50, 1000)
 			hurt, _ := followers(c.leader())
+			c.awaitInSync("before", hurt) // a node that joins late is a learner at first
 			c.stop(hurt)
 			for _, dir := range lost {
 				remove(t, filepath.Join(c.dirs[hurt], dir))

@@ -78,8 +78,12 @@ type catchupSender struct {
 	// sendIncarnations has run.
 	incarnationsAtFirstCut *incarnation.Table
 	flowControl            peerwire.Flow
-	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. unsentChunk holds
-	// records that were read from a segment, and sendQueue all other frames that wait to be sent.
+	// snapshots is set once all records are sent, or if an earlier transfer to the same receiver had got that far.
+	// awaitsSnapshots is set while only they are left to send.
+	snapshots       *catchupSnapshots
+	awaitsSnapshots bool
+	// awaitsEngineReply is set while a reply from a shard or a store is pending. unsentChunk holds records that were
+	// read from a segment, and sendQueue all other frames that wait to be sent.
 	awaitsEngineReply bool
 	unsentChunk       *wal.Chunk
 	sendQueue         []queuedFrame
@@ -133,7 +137,7 @@ const maxCatchupSenders = 2 * maxShards
 // log has no unfinished catch-up of its own. A new transfer is refused unless both are true.
 func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
 	s := src.findSender(from, c.Transfer)
-	if s == nil {
+	if s == nil || !s.awaitsMorePositions { // a receiver that has restarted uses its ids again
 		e := src.engine.Load()
 		s = &catchupSender{source: src, catchupTarget: catchupTarget{from, int(c.Log)}, transfer: c.Transfer}
 		earlier := func(old *catchupSender) bool { return old != s && old.catchupTarget == s.catchupTarget }
@@ -151,13 +155,11 @@ func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catc
 		}
 		s.shards, s.coord, s.peerNextSequences = e.shards, e.coord, map[wal.StreamID]uint64{}
 		_, s.initialCommitLatency = s.shards[s.log].LogBytesAndLatency()
-		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].awaitsLiveStreamJoin {
-			s.flowControl = src.senders[i].flowControl.Again()
+		if i := slices.IndexFunc(src.senders, earlier); i >= 0 {
+			s.inheritFrom(src.senders[i])
 		}
 		src.senders = append(src.senders, s)
 		src.endTransfers(earlier)
-		src.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(),
-			"peer", src.cluster.NodeName(from), "log", s.log)
 	}
 	for _, p := range c.Positions {
 		s.peerNextSequences[streamID(p.Stream)] = p.Next
@@ -170,9 +172,21 @@ func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catc
 	}
 	s.peerAcceptsFragments = c.Repair
 	s.awaitsMorePositions = c.More
-	if !s.awaitsMorePositions {
+	switch {
+	case s.awaitsMorePositions:
+	case s.snapshots != nil && s.snapshots.fit(s.peerNextSequences):
+		s.resumeAtSnapshots()
+	default:
 		s.startFirstPass()
 	}
+}
+
+// inheritFrom takes over what is still useful of the transfer that s replaces.
+func (s *catchupSender) inheritFrom(earlier *catchupSender) {
+	if earlier.awaitsLiveStreamJoin {
+		s.flowControl = earlier.flowControl.Again()
+	}
+	s.snapshots, earlier.snapshots = earlier.snapshots, nil
 }
 
 // onAck advances a transfer's flow-control window.
@@ -234,6 +248,7 @@ func (src *catchupSource) endTransfers(match func(*catchupSender) bool) {
 			return false
 		}
 		s.ended = true
+		s.dropSnapshots()
 		dropped = append(dropped, s.log)
 		if s.unsentChunk != nil {
 			s.unsentChunk.Release()
@@ -270,16 +285,40 @@ func (s *catchupSender) hasPassEndCut() bool { return s.passEndCut.Point.Index !
 // cut. If the coordinator cannot, it cancels the transfer before sending data, because the first frame would make the
 // receiver discard rounds for a transfer that cannot complete.
 func (s *catchupSender) startFirstPass() {
+	s.dropSnapshots()
+	s.source.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(),
+		"peer", s.source.cluster.NodeName(s.peer), "log", s.log)
+	if err := s.coord.CheckSnapshots(); err != nil {
+		s.cancelTransfer(err.Error())
+		return
+	}
+	s.requestPassEndCut()
+}
+
+// resumeAtSnapshots serves a repeated request of a receiver that lacks only the snapshots. It starts over if live
+// replication can no longer continue from their cut.
+func (s *catchupSender) resumeAtSnapshots() {
 	s.awaitsEngineReply = true
-	s.coord.Snapshot(s.log, func(_ coord.Snapshots, err error) {
+	cut := s.snapshots.cut
+	s.shards[s.log].PinCatchupCut(cut.Point.Index, func(c shard.CatchupCut) {
 		s.continueOnLoop(func() {
-			if err != nil {
-				s.cancelTransfer(err.Error())
+			if c.Point != cut.Point || !c.Incarnations.Equal(cut.Incarnations) {
+				s.startFirstPass()
 				return
 			}
-			s.requestPassEndCut()
+			s.passEndCut = cut
+			s.sendIncarnations()
+			s.skipDeletedPartitions(c.DeletedPartitionStarts)
+			s.awaitsSnapshots = true
 		})
 	})
+}
+
+func (s *catchupSender) dropSnapshots() {
+	if s.snapshots != nil {
+		s.snapshots.abandon()
+		s.snapshots = nil
+	}
 }
 
 // requestPassEndCut begins a pass by asking the shard for the newest point of the log up to which everything is in
@@ -326,6 +365,10 @@ func (s *catchupSender) advanceTransfer(now time.Duration) (next time.Duration) 
 		case s.ended:
 		case s.awaitsMorePositions:
 			return wal.Never
+		case s.awaitsSnapshots && !s.snapshots.ready:
+			return wal.Never
+		case s.awaitsSnapshots:
+			s.sendSnapshots()
 		case s.blockedByDamage:
 			s.blockedByDamage, s.damagePauseUntil = false, now+corruptReadRetryInterval
 		case !s.hasPassEndCut():
@@ -720,14 +763,19 @@ func (s *catchupSender) finishPass() {
 				return
 			}
 			s.passEndCut.DedupSnapshot, s.passEndCut.CommitIndex = c.DedupSnapshot, c.CommitIndex
-			for _, p := range c.DeletedPartitionStarts {
-				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
-					s.queueFrame(&peerwire.Skip{Part: s.nextPartHeader(), Stream: p.Stream, Next: p.Next}, nil)
-				}
-			}
-			s.sendSnapshots()
+			s.skipDeletedPartitions(c.DeletedPartitionStarts)
+			s.snapshots, s.awaitsSnapshots = requestCatchupSnapshots(s), true
 		})
 	})
+}
+
+// skipDeletedPartitions queues a SKIP for each of shard.CatchupCut.DeletedPartitionStarts that the receiver needs.
+func (s *catchupSender) skipDeletedPartitions(starts []peerwire.Position) {
+	for _, p := range starts {
+		if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
+			s.queueFrame(&peerwire.Skip{Part: s.nextPartHeader(), Stream: p.Stream, Next: p.Next}, nil)
+		}
+	}
 }
 
 // needsAnotherPass reports whether another pass is both necessary and useful. It is necessary if the log has grown
@@ -743,23 +791,20 @@ func (s *catchupSender) needsAnotherPass() bool {
 // sendSnapshots queues the snapshots of the metadata, the cursors and the deduplication state, and then CATCHUP_DONE.
 // The metadata and the cursors may be newer than the last record sent, but never older.
 func (s *catchupSender) sendSnapshots() {
-	s.awaitsEngineReply = true
-	s.coord.Snapshot(s.log, func(sn coord.Snapshots, err error) {
-		s.continueOnLoop(func() {
-			if err != nil {
-				s.cancelTransfer(err.Error())
-				return
-			}
-			if s.log == 0 {
-				s.queueSnapshot(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
-			}
-			s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
-			s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.passEndCut.Point.Index), s.passEndCut.DedupSnapshot)
-			s.queueFrame(&peerwire.CatchupDone{
-				Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.CommitIndex,
-			}, nil)
-		})
-	})
+	s.awaitsSnapshots = false
+	if err := s.snapshots.err; err != nil {
+		s.cancelTransfer(err.Error())
+		return
+	}
+	sn := &s.snapshots.Snapshots
+	if s.log == 0 {
+		s.queueSnapshot(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
+	}
+	s.queueSnapshot(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
+	s.queueSnapshot(peerwire.SnapshotWindows, uint64(s.passEndCut.Point.Index), s.passEndCut.DedupSnapshot)
+	s.queueFrame(&peerwire.CatchupDone{
+		Part: s.nextPartHeader(), Point: s.passEndCut.Point, Commit: s.passEndCut.CommitIndex,
+	}, nil)
 }
 
 // queueSnapshot splits a snapshot into frames and queues them. An empty snapshot takes one frame.
