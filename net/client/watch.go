@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// The node asks its watchers to wait watchWaitPerWatcher for each of them, so that together they send 100 requests
+	// The node asks its watchers to wait watchWaitPerWatcher for each of them, so that together they send 50 requests
 	// a second, within the bounds of minWatchWait and maxWatchWait. A short wait lets a client notice sooner that this
 	// node has vanished.
-	watchWaitPerWatcher = 10 * time.Millisecond
+	watchWaitPerWatcher = 20 * time.Millisecond
 	minWatchWait        = time.Second
 	maxWatchWait        = protocol.MaxWatchWaitMs * time.Millisecond
 	// No new watcher is accepted into the last 1/watcherReserveDivisor of the connection limit. Otherwise the watchers

@@ -70,8 +70,8 @@ func (c *Conn) Abort(err error) {
 	c.Close()
 }
 
-// abortOnceSilent calls Abort when nothing has been received for the duration grace, but no later than maxDrainTime from
-// now. Until then the reader still gets the responses that were on their way.
+// abortOnceSilent calls Abort when nothing has been received for the duration grace, but no later than maxDrainTime
+// from now. Until then the reader still gets the responses that were on their way.
 func (c *Conn) abortOnceSilent(grace time.Duration, err error) {
 	deadline, receivedAt := time.Now().Add(maxDrainTime), c.receivedAt.Load()
 	var check func()
