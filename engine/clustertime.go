@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"errors"
 	"log/slog"
 	"time"
@@ -41,7 +40,7 @@ func newClusterTimekeeper(o *NodeOptions, cluster *port.Cluster, log *slog.Logge
 	k.hasPeers = !cluster.Alone()
 	return &clusterTimekeeper{
 		timekeeper: k, cluster: cluster, clockReportSender: peers, loggedRoundTripByPeer: map[uint16]time.Duration{},
-		maxRoundTrip: cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
+		maxRoundTrip: o.heartbeat(),
 	}
 }
 
@@ -109,7 +108,7 @@ func (t *clusterTimekeeper) logLongRoundTrips() {
 		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTripByPeer[p.ID]*5/4: // log again if it rises
 			t.loggedRoundTripByPeer[p.ID] = p.RoundTrip
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
-				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
+				"raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
 				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.NodeName(replica.NodeID(p.ID)),
 				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
 		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:

@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -65,6 +66,12 @@ type NodeOptions struct {
 	PrepareTransfer func() error
 	// Random returns random numbers, which must differ between nodes and between starts. nil means the system's source.
 	Random func() uint64
+}
+
+func (o *NodeOptions) lease() time.Duration { return cmp.Or(o.Lease, replica.DefaultLease) }
+
+func (o *NodeOptions) heartbeat() time.Duration {
+	return cmp.Or(o.Heartbeat, replica.HeartbeatFor(o.lease()))
 }
 
 // diskStallTimeout is how long a flush may take before the node steps down.
@@ -121,6 +128,7 @@ type Node struct {
 	leaderTransfer      leaderTransfer
 	refusalWatchdog     shardRefusalWatchdog
 	fitness             leaderFitness
+	leaseMonitor        leaseMonitor
 	loopProgressCounter loopwatch.Pulse
 	announcer           *leaderAnnouncer
 
@@ -130,6 +138,7 @@ type Node struct {
 	stateFileBufferPool *ring.Pool
 	stateFile           *wal.ReplicaFile
 	stateMachine        *replica.Node
+	leaseRecord         *wal.LeaseRecord // nil on a node without peers
 
 	reopener      engineReopener
 	diskMonitor   diskMonitor
@@ -273,6 +282,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	n.announcer = newLeaderAnnouncer(o.Self, cmp.Or(o.Lease, replica.DefaultLease))
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
+	n.leaseMonitor.log, n.leaseMonitor.lease = n.log, o.lease()
 	n.clusterTimekeeper = newClusterTimekeeper(&n.opts, &n.cluster, n.log)
 	n.inbox = mpsc.New[nodeEvent](n.deviceWaker.Wake)
 	n.reopener = engineReopener{log: n.log, simulated: o.Engine.Stepped, deliverResult: n.deliverReopenResult}
@@ -335,6 +345,7 @@ func (n *Node) now() time.Duration {
 func (n *Node) runTurn() (progress bool, next time.Duration) {
 	n.loopProgressCounter.Beat()
 	n.recordResumeAfterFreeze()
+	n.leaseMonitor.onTurn(n.now())
 	events := n.inbox.Drain(n.spareEventBuffer)
 	for i := range events {
 		n.loopProgressCounter.Beat()
@@ -349,6 +360,9 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.latestClockStatus.Load().Wrong)
 	n.fitness.reportIfChanged(n.now(), n.stateMachine)
 	n.refusalWatchdog.notifyIfOverdue(n.now())
+	if n.leaseRecord != nil && (n.stateMachine.InheritedLeaseEnded(n.now()) || mutant.Is("lease-record-dropped-early")) {
+		n.leaseRecord.DropPrevious()
+	}
 	if now := n.now(); now >= n.stateMachine.Deadline() {
 		n.stateMachine.Tick(now)
 	}
@@ -599,7 +613,7 @@ func (n *Node) executeOutput(o replica.Output) {
 // because they were queued while this node was frozen. The node then counts as behind until its logs have reached the
 // commit indexes of later heartbeats.
 func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
-	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	now, beat := n.now(), n.opts.heartbeat()
 	if now-n.lastHeartbeatAt > heartbeatGapIntervals*beat {
 		staleFor := staleHeartbeatIntervals * beat
 		if n.resumedFromFreezeAt <= n.lastHeartbeatAt {
@@ -626,7 +640,7 @@ func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 	}
 	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled ||
 		n.isFrozen()
-	silent := n.now()-n.lastHeartbeatAt > maxHeartbeatAgeIntervals*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	silent := n.now()-n.lastHeartbeatAt > maxHeartbeatAgeIntervals*n.opts.heartbeat()
 	return recovering && (silent || n.logStates.any((*logState).hasStaleHeartbeat))
 }
 

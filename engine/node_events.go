@@ -39,6 +39,7 @@ var replicaEventLevelsAndIDs = map[replica.EventKind]struct {
 	replica.EventMuffled:         {slog.LevelWarn, logevent.CommitStalled},
 	replica.EventTransfer:        {slog.LevelInfo, logevent.LeaderTransfers},
 	replica.EventUnfit:           {slog.LevelWarn, logevent.UnfitLeaderTransfers},
+	replica.EventLeaseNotRenewed: {slog.LevelWarn, logevent.LeaseNotRenewed},
 }
 
 // logReplicaEvent logs an event of the replication state machine.

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -139,7 +140,11 @@ const (
 )
 
 func (n *Node) stopServing(o replica.StopServing) {
-	n.leaderLeaseEnd.Store(0)
+	// A leader that resumes from a pause may hear of its successor before it notices that its lease has expired.
+	end := time.Duration(n.leaderLeaseEnd.Swap(0))
+	if !n.cluster.Alone() && (o.Why == replica.LeaseLost || (end != 0 && n.now() >= end)) {
+		n.leaseMonitor.onExpiry(n.now())
+	}
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
 		// The node's clients will be disconnected, which must not count as a failed attempt for the messages in flight.

@@ -141,11 +141,16 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 			state = fromStoredReplicaState(n.stateFile.State()) // the journals may have been found damaged
 		}
 	}
+	previousLease, err := n.openLeaseRecord()
+	if err != nil {
+		return errors.Join(err, n.closeEngine(n.engine.Load()))
+	}
 	m, err := replica.New(replica.Config{
 		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank,
 		Logs: cmp.Or(n.opts.Engine.Shards, n.opts.DefaultShards, 1), LogsRequired: n.opts.Engine.Shards != 0,
 		MaxLevel: n.opts.Engine.maxFeatureLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
-		QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
+		PreviousLease: previousLease, QuorumTimeout: n.opts.QuorumTimeout,
+		SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
 		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserveBytes()), Rand: n.opts.Random,
 	}, state, n.now())
 	if err != nil {
@@ -179,6 +184,22 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	}
 	n.publishNodeStatus()
 	return nil
+}
+
+// openLeaseRecord makes this process's lease durable, and returns the longest one that earlier processes recorded.
+func (n *Node) openLeaseRecord() (previous time.Duration, err error) {
+	if n.cluster.Alone() {
+		return 0, nil
+	}
+	lease := n.opts.lease()
+	if lease <= replica.DefaultLease {
+		lease = 0 // every start allows for the default
+	}
+	n.leaseRecord, err = wal.OpenLeaseRecord(deviceWaiter(n.disk), n.opts.Engine.DataDir, lease)
+	if err != nil {
+		return 0, err
+	}
+	return n.leaseRecord.Previous(), nil
 }
 
 // logShardCountMismatch logs an error if the shards setting differs from the cluster's number of logs. The node runs

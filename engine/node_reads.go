@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -13,8 +12,8 @@ import (
 // DefaultOffloadBytes is the suggested value of NodeOptions.OffloadBytes.
 const DefaultOffloadBytes = 8 << 20
 
-// A node counts as isolated after isolationLeaseMultiple lease periods without a working leader. An election takes
-// less.
+// A node counts as isolated after isolationLeaseMultiple lease periods without a working leader, where a lease
+// counts as at least the default one. An election takes less.
 const isolationLeaseMultiple = 3
 
 // maxInSyncLag is the longest time by which a follower's data may lag behind the leader's if View.Follower is to offer
@@ -53,7 +52,7 @@ func (n *Node) updateReadRole(st *NodeStatus) {
 	case st.Serving:
 		role, n.followerReadState.lastLeadingAt = protocol.NodeLeading, now
 	case now-max(n.followerReadState.lastLeadingAt, n.lastHeartbeatAt) >
-		isolationLeaseMultiple*cmp.Or(n.opts.Lease, replica.DefaultLease):
+		isolationLeaseMultiple*max(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
 	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposedUntilRestart &&
@@ -65,7 +64,7 @@ func (n *Node) updateReadRole(st *NodeStatus) {
 	n.followerReadState.deliveryReplicaState.SetRole(role,
 		n.engine.Load() != nil && (st.Serving || (intact && current)))
 
-	oldest := now - maxInSyncLag - 2*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	oldest := now - maxInSyncLag - 2*n.opts.heartbeat()
 	lagsOrDamaged := n.logStates.any(func(l *logState) bool { return l.commitLag.completeAsOf < oldest || l.damaged })
 	n.followerReadState.inSync.Store(role == protocol.NodeFollowing && intact && !st.Behind && !lagsOrDamaged &&
 		!st.FullDisks.Has(n.opts.Self) && st.Unfit&reasonStalledLoop == 0)

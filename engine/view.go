@@ -54,7 +54,8 @@ func (n *Node) View() View {
 	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTimekeeper.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
-		leased := !st.Frozen || int64(n.now()) < n.leaderLeaseEnd.Load() // a long lease outlasts a short pause
+		// After a pause the status is stale, and only the clock says whether the lease has outlasted it.
+		leased := int64(n.now()) < n.leaderLeaseEnd.Load() || (n.cluster.Alone() && !st.Frozen)
 		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()

@@ -25,7 +25,7 @@ func TestView_APausedLeaderIsWritableUntilItsLeaseEnds(t *testing.T) {
 		return <-paused
 	})
 	c.eventually("it is no longer writable", func() bool {
-		overdue, writable := n.isFrozen() && n.now() >= end, n.View().Writable
+		overdue, writable := n.now() >= end, n.View().Writable
 		if left := end - n.now(); (writable && overdue) || (!writable && left > 0) {
 			t.Fatalf("writable is %v with %v of the lease left", writable, left)
 		}

@@ -39,6 +39,10 @@
 // Some seeds also pause and suspend the hosts of a second cluster (freeze.go) or of a standalone broker
 // (standalone.go).
 //
+// In some seeds each node has its own leader lease, which changes at restarts, and no two nodes may ever be writable at
+// once (leases.go). Others check that a leader resigns if it refuses all writes while the other two nodes could serve
+// (outages.go).
+//
 // Some runs then check that crashed workers and failing messages delay no others (progress.go).
 //
 // Random runs have pauses and disks that hang for a few seconds. Those that outlast the sessions of members, and whatever else

@@ -3,7 +3,6 @@ package sim
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -80,15 +79,7 @@ type frozenCluster struct {
 }
 
 func runFreezes(w *world) {
-	for id := replica.NodeID(1); id <= 3; id++ {
-		w.hosts = append(w.hosts, newHost(w, id, w.log))
-	}
-	w.net = newNetwork(w)
-	c := &frozenCluster{s: &scenario{w: w, r: newRecord(w)}}
-	for _, h := range w.hosts {
-		c.s.guard(h)
-		h.start()
-	}
+	c := &frozenCluster{s: formIdleCluster(w, func(*host) {})}
 	c.pass(recoveryTime)
 	for range freezesEach {
 		c.freeze()

@@ -35,6 +35,8 @@ type host struct {
 	next   time.Duration // when the process wants to run next
 	wakes  time.Duration // when it has something to do, as of the last look
 	clock  wallClock
+	// lease is the leader lease of its process, or of the next one; 0 stands for the default.
+	lease time.Duration
 	// slow multiplies the time that the disk takes.
 	slow time.Duration
 	// flushDelay is added to each flush. blockingFlushes counts the delayed ones that would have blocked a thread.
@@ -235,10 +237,13 @@ func (h *host) start() {
 	h.heap.Reclaim() // nothing of the process before is left
 	o := h.engineOptions("/data")
 	o.Logger = slog.New(&observer{h: h, life: h.life, out: h.log})
+	if h.w.changesLeases && (h.lease == 0 || h.w.chance(0.5)) {
+		h.setLease(h.w.drawLease())
+	}
 	random := rand.New(rand.NewPCG(h.w.rng.Uint64(), uint64(h.id)))
 	no := engine.NodeOptions{
 		Engine: o, Self: h.id, Rank: int(h.id) - 1, Peers: link{h.w.net, h}, Random: random.Uint64, HistoryBytes: 64 << 10,
-		OffloadBytes: 1,
+		OffloadBytes: 1, Lease: h.lease,
 	}
 	for _, other := range h.w.hosts {
 		no.Nodes = append(no.Nodes, engine.NodeInfo{ID: other.id, ClientAddr: fmt.Sprint(other.id)})

@@ -145,7 +145,7 @@ func Required() []string {
 	}
 	return slices.Concat(list, requiredSituations, kafkaSituations, clockSituations, importSituations,
 		operatorSituations, standaloneSituations, freezeSituations, reminderSituations, hangSituations,
-		shardLinkSituations)
+		shardLinkSituations, leaseSituations, outageSituations)
 }
 
 // requiredPercent is in how many of a hundred seeds each of Required has to occur.

@@ -82,4 +82,14 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"delay-ignores-step":          {6, standaloneRuns},
 	"boot-clock-trusted":          {46, standaloneRuns},
 	"record-checksum-ignored":     {3, plotRuns},
+
+	"leader-counts-own-lease":        {3, leaseRuns},
+	"restart-shortens-lease":         {3, leaseRuns},
+	"heartbeat-ends-inherited-lease": {3, leaseRuns},
+	"lease-record-dropped-early":     {3, leaseRuns},
+	"empty-disk-keeps-lease":         {3, leaseRuns},
+	"older-leader-lease-assumed":     {25, leaseRuns},
+	"lagging-follower-keeps-leader":  {13, outageRuns},
+	"absent-follower-keeps-leader":   {22, outageRuns},
+	"leader-without-lease-stays":     {112, outageRuns},
 }

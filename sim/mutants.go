@@ -27,6 +27,8 @@ const (
 	wrongTopic    = `a message of another topic|has lost the acknowledged message`
 	comesAgain    = `although its ACK was confirmed|although it was rejected|although \d+ failed|before it was attempt`
 	unreplaced    = `node \d (has deleted|does not serve) \d+ messages`
+	twoWritable   = `are writable at once`
+	leaderStays   = `has refused all writes`
 	foundDamage   = `whose disk is intact, reports`
 )
 
@@ -37,6 +39,16 @@ var Mutants = []Mutant{
 	{"no-truncation", "a follower keeps rounds that differ from the leader's", otherRecords + "|later truncated"},
 	{"empty-disk-votes", "a node with an empty disk votes immediately", otherMessage + "|" + otherSequence + "|" + comesAgain},
 	{"candidate-skips-fetch", "an elected node leads without the rounds that it lacks", otherMessage + "|" + otherSequence + "|" + otherRecords},
+	{"leader-counts-own-lease", "a leader relies on a follower for longer than that follower's lease", twoWritable},
+	{"restart-shortens-lease", "a node that restarts with a shorter lease forgets its longer promise", twoWritable},
+	{"heartbeat-ends-inherited-lease", "a heartbeat replaces the promise of an earlier process", twoWritable},
+	{"lease-record-dropped-early", "the record of a longer lease is removed while its promise holds", twoWritable},
+	{"empty-disk-keeps-lease", "a leader relies on the promise of a node that has lost its disk", twoWritable},
+	{"older-leader-lease-assumed", "a follower assumes that a leader of an older release has its lease", twoWritable},
+	{"lagging-follower-keeps-leader", "a leader that cannot commit stays if a follower has never caught up",
+		leaderStays},
+	{"absent-follower-keeps-leader", "a leader that cannot commit stays if it is cut off from a follower", leaderStays},
+	{"leader-without-lease-stays", "a leader stays although every renewal arrives too late", leaderStays},
 	{"answer-before-quorum", "a leader acknowledges publishes before a majority has flushed them", otherMessage + "|" + otherSequence + "|with the commit point at"},
 	{"waiting-round-votes", "a leader counts a round that waits for its slow disk as flushed",
 		otherMessage + "|" + otherSequence + "|which is durable on only"},

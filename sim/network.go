@@ -48,6 +48,8 @@ type conn struct {
 	silent bool
 	// frameTime is how long each frame occupies a slow connection.
 	frameTime time.Duration
+	// delay is added to the time that each control message takes.
+	delay time.Duration
 	// writableAt is when the sender will be told that a full queue has space again.
 	writableAt time.Duration
 }
@@ -168,7 +170,7 @@ func (n *network) heal() {
 		for _, b := range n.w.hosts {
 			for i := range firstLogConn + peerwire.MaxLogLinks {
 				c := n.conn(a.id, b.id, i)
-				c.silent, c.frameTime = false, 0
+				c.silent, c.frameTime, c.delay = false, 0, 0
 			}
 			if a.id < b.id {
 				// What was lost meanwhile is lost: TCP would send it again or end the connection.
@@ -198,7 +200,7 @@ func (n *network) send(from, to replica.NodeID, i connIndex, do func(h *host)) b
 			w.count(messageDoubled)
 			n.arrive(c, to, max(w.between(20*time.Microsecond, 20*n.jitter), c.clockAt+1-w.now), do)
 		}
-		d := max(w.between(20*time.Microsecond, n.jitter), c.clockAt+1-w.now)
+		d := max(w.between(20*time.Microsecond, n.jitter), c.clockAt+1-w.now) + c.delay
 		if w.now+d < c.last {
 			w.count(messageOvertakes)
 		}
@@ -254,7 +256,7 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 		c := *m
 		c.Ends, c.Commits = slices.Clone(m.Ends), slices.Clone(m.Commits)
 		if l.h.old || h.old {
-			c.Level, c.MaxLevel = 0, 0 // the first release's protocol has neither
+			c.Level, c.MaxLevel, c.Lease, c.Heartbeat = 0, 0, 0, 0 // the first release's protocol has none of them
 		}
 		h.node.Message(l.h.id, &c)
 	})

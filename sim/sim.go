@@ -87,6 +87,12 @@ func Run(o Options) Result {
 	if o.Seed%reminderRuns == reminderSeed {
 		w.beside("a cluster with reminders", runReminders)
 	}
+	if o.Seed%leaseRuns == leaseSeed {
+		w.beside("a cluster whose leases change", runLeaseChanges)
+	}
+	if o.Seed%outageRuns == outageSeed {
+		w.beside("a cluster whose leader cannot serve", runOutage)
+	}
 	return Result{Failure: w.failed, Trace: w.report(), Seen: w.seen, Simulated: w.now, Acknowledged: len(s.r.at), Digest: w.digest()}
 }
 
@@ -158,6 +164,9 @@ func (s *scenario) run(o Options) {
 	if m.baseLevel || m.previousLevel {
 		s.beginAtOlderLevel(m.baseLevel)
 	}
+	// Plots are timed for the default lease, and the first release needs equal ones.
+	w.changesLeases = w.seed%leaseRuns == leaseSeed && !plotted && !m.baseLevel
+	w.checksWritable = w.changesLeases
 	w.tiny = (m.kafka || m.compaction) && w.chance(0.5)
 	w.scrubs = m.scrubs
 	if m.reuse {

@@ -40,6 +40,9 @@ type world struct {
 	faultsOver bool  // the faults have ended
 	reserve    int64 // if set, it replaces spaceReserve
 	scrubs     bool  // the nodes scrub every few seconds
+	// With changesLeases a node may get another lease at every start. With checksWritable every step is followed by
+	// checkOneWritable.
+	changesLeases, checksWritable bool
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
@@ -137,6 +140,9 @@ func (w *world) run(until time.Duration, stop func() bool) {
 			if min(h.wakes, h.next) <= w.now {
 				h.step()
 			}
+		}
+		if w.checksWritable {
+			w.checkOneWritable()
 		}
 		if w.now >= until {
 			return

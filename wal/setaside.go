@@ -12,10 +12,10 @@ import (
 // lostFound is the directory in the root of an ext4 file system, which only the superuser may touch.
 const lostFound = "lost+found"
 
-// SetAside durably moves everything in the data directory dir, except the names in keep, to its new subdirectory to. A
-// cluster node uses it to start without untrusted files while keeping them for inspection. A mount point in dir gets
-// its own subdirectory to, and keep applies there too. An interrupted call can be repeated with the same or another
-// name. It blocks on w.
+// SetAside durably moves everything in the data directory dir, except the names in keep and a LeaseRecord, to its new
+// subdirectory to. A cluster node uses it to start without untrusted files while keeping them for inspection. A mount
+// point in dir gets its own subdirectory to, and keep applies there too. An interrupted call can be repeated with the
+// same or another name. It blocks on w.
 func SetAside(w Waiter, dir, to string, keep []string) error {
 	io := diskio.NewBlocking(w)
 	target := filepath.Join(dir, to)
@@ -28,7 +28,7 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 	}
 	slices.Sort(op.Names)
 	for _, name := range op.Names {
-		if name == to || name == lostFound || slices.Contains(keep, name) {
+		if name == to || name == lostFound || slices.Contains(keep, name) || leaseOfMarker(name) != 0 {
 			continue
 		}
 		_, err := io.Run(ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(target, name)})

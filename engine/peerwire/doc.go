@@ -45,7 +45,7 @@
 //	+------------+-----------+----------+----------+------------------------------------------+-------------+
 //
 // Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the
-// ends begin at 68.
+// ends begin at 68. Version 10 adds lease i64 and heartbeat i64 after those, in nanoseconds: the ends begin at 84.
 //
 // From version 9 on, byte 5 counts the devices that end the body. Each is full u8, room u64, a count u16, and that many
 // logs u16. A node with one device sends none.

@@ -23,7 +23,10 @@ const CurrentVersion = 5
 
 // NewestVersion returns the highest version that this build supports. It is a function because the value of an exported
 // constant must not change between releases.
-func NewestVersion() uint8 { return 9 }
+func NewestVersion() uint8 { return 10 }
+
+// leaseVersion is the first version whose messages carry the sender's lease and heartbeat interval.
+const leaseVersion = 10
 
 // HeaderSumVersion is the first peer protocol version whose checksums leave out the body on a connection with TLS.
 const HeaderSumVersion = 8

@@ -24,8 +24,11 @@ func messageLayout(version uint8) (length int, flags byte) {
 	if version < FeatureVersion {
 		return messageBaseLen + freeSpaceFieldLen, flagGranted | flagConfirmed | flagDiskFull
 	}
-	return messageBaseLen + freeSpaceFieldLen + featureLevelFieldsLen,
-		flagGranted | flagConfirmed | flagDiskFull | flagNominated
+	length = messageBaseLen + freeSpaceFieldLen + featureLevelFieldsLen
+	if version >= leaseVersion {
+		length += leaseFieldsLen
+	}
+	return length, flagGranted | flagConfirmed | flagDiskFull | flagNominated
 }
 
 // carriesUnfitness reports whether messages of kind k use the wire field logs for Message.Unfit instead of
@@ -71,6 +74,10 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 		b = binary.BigEndian.AppendUint16(b, m.Level)
 		b = binary.BigEndian.AppendUint16(b, m.MaxLevel)
 	}
+	if version >= leaseVersion {
+		b = binary.BigEndian.AppendUint64(b, uint64(m.Lease))
+		b = binary.BigEndian.AppendUint64(b, uint64(m.Heartbeat))
+	}
 	for _, e := range m.Ends {
 		b = appendPoint(b, e.Last)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Commit))
@@ -85,6 +92,7 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 const (
 	freeSpaceFieldLen     = 8
 	featureLevelFieldsLen = 4
+	leaseFieldsLen        = 16
 	encodedLogEndLen      = 32
 	commitIndexLen        = 8
 )
@@ -126,6 +134,9 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	}
 	if version >= FeatureVersion {
 		m.Level, m.MaxLevel = r.U16(), r.U16()
+	}
+	if version >= leaseVersion {
+		m.Lease, m.Heartbeat = time.Duration(r.U64()), time.Duration(r.U64())
 	}
 	if ends > 0 {
 		m.Ends = make([]replica.End, ends)

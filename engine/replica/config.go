@@ -41,11 +41,17 @@ type Config struct {
 	// MaxLevel is the highest feature level that this node supports; 0 stands for the base level.
 	MaxLevel uint16
 
-	// Heartbeat is the time between two renewals of the lease.
+	// Heartbeat is the time between two renewals of the lease; see HeartbeatFor for the default. A leader renews it
+	// more often if a follower has a shorter interval.
 	Heartbeat time.Duration
 	// Lease is how long a follower votes for no other node after a renewal. The leader relies on only 90% of that time,
-	// counted from when it sent the renewal. The nodes' clock rates may therefore differ by 10%.
+	// counted from when it sent the renewal. The nodes' clock rates may therefore differ by 10%. Their leases may differ
+	// too; see lease.go.
 	Lease time.Duration
+	// PreviousLease is the longest Lease of the node's earlier processes whose promises may still hold. The host must
+	// record a Lease above DefaultLease durably before it calls New, and keep that record after a restart until
+	// Node.InheritedLeaseEnded.
+	PreviousLease time.Duration
 	// QuorumTimeout is how long a log with uncommitted rounds may go without any commit. After that the cluster is
 	// read-only.
 	QuorumTimeout time.Duration
@@ -73,8 +79,8 @@ func (c Config) withDefaults() Config {
 			*d = v
 		}
 	}
-	def(&c.Heartbeat, DefaultHeartbeat)
 	def(&c.Lease, DefaultLease)
+	def(&c.Heartbeat, HeartbeatFor(c.Lease))
 	def(&c.QuorumTimeout, DefaultQuorumTimeout)
 	def(&c.SoftGap, DefaultSoftGap)
 	def(&c.HardGap, DefaultHardGap)
@@ -101,7 +107,7 @@ func (c *Config) validate() error {
 		return fmt.Errorf("%w: rank %d of %d nodes", ErrConfig, c.Rank, len(c.Nodes))
 	case c.Logs < 1 || c.Logs > MaxLogs:
 		return fmt.Errorf("%w: %d logs; the valid range is 1 to %d", ErrConfig, c.Logs, MaxLogs)
-	case c.Heartbeat <= 0 || c.Lease < 4*c.Heartbeat:
+	case c.Heartbeat <= 0 || c.Lease < minHeartbeatsPerLease*c.Heartbeat:
 		return fmt.Errorf("%w: lease %v with heartbeat %v; the lease must be at least four heartbeats", ErrConfig, c.Lease, c.Heartbeat)
 	case c.QuorumTimeout <= 0 || c.SoftGap <= 0 || c.HardGap <= 0 || c.FetchTimeout <= 0:
 		return fmt.Errorf("%w: a duration is negative", ErrConfig)
@@ -111,10 +117,9 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// leaderLeaseDuration returns how long a leader may rely on a lease renewal, counted from when it sent the heartbeat.
-func (c *Config) leaderLeaseDuration() time.Duration {
-	return c.Lease / 10 * 9
-}
+// grace returns the grace period: how long a node waits for another to respond, or to act first. It is the lease, but
+// at least the default one, because a short lease does not make disks or processes any faster.
+func (c *Config) grace() time.Duration { return max(c.Lease, DefaultLease) }
 
 // electionDelay returns a random time to wait before a pre-vote. The longest possible wait grows with Config.Rank and
 // with the number of failed attempts.

@@ -47,7 +47,7 @@
 //     holds R. A node replaces only rounds that conflict with such a log, so R is never replaced.
 //
 // None of these steps depends on clocks or leases. Leases keep two nodes from serving clients at the same time, except
-// briefly after a process was paused; see Serve.
+// briefly after a process was paused; see Serve. lease.go has the rules for nodes whose leases differ.
 //
 // # Nodes that lose data
 //

@@ -30,9 +30,9 @@ type election struct {
 	delayedPrepareAt   time.Duration
 }
 
-// incompleteLogWaitLeaseMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
-// Config.Lease. The wait lets the other nodes campaign first.
-const incompleteLogWaitLeaseMultiple = 3
+// incompleteLogWaitGraceMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
+// Config.grace. The wait lets the other nodes campaign first.
+const incompleteLogWaitGraceMultiple = 3
 
 // canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no
 // voter can campaign; see hasElectionQuorum. A voter with an incomplete log campaigns as a last resort, because two
@@ -40,7 +40,7 @@ const incompleteLogWaitLeaseMultiple = 3
 func (n *Node) canCampaign() bool {
 	// A voter with an incomplete log first gives the others time to elect a node that needs no catch-up. In a cluster
 	// with a single log it never campaigns, because a node with a complete copy can do so instead.
-	waited := n.now >= max(n.grantedLeaseEnd, n.yieldToCandidatesUntil)+incompleteLogWaitLeaseMultiple*n.cfg.Lease
+	waited := n.now >= max(n.grantedLeaseEnd, n.yieldToCandidatesUntil)+incompleteLogWaitGraceMultiple*n.cfg.grace()
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
 	// node must also wait for promiseInForce, because until then it may not know where its own logs end.
@@ -156,6 +156,9 @@ func (n *Node) onPreVote(from NodeID, m Message) {
 func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	// Even a late or negative response shows an epoch that the next campaign must exceed.
 	n.highestEpoch = max(n.highestEpoch, m.Epoch)
+	if m.Session == thirdNodeProbe {
+		p.onProbeResponse(n.now, &m, &n.cfg)
+	}
 	// Ignore duplicates and responses to an earlier pre-vote.
 	if n.role != preCandidate || m.Session != n.election.preVoteID || p.respondedToCampaign {
 		return
@@ -169,7 +172,7 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 		})
 	}
 	switch {
-	case n.hasElectionQuorum() && n.fitness.startOrContinueCampaignDelay(n.now, n.cfg.Lease):
+	case n.hasElectionQuorum() && n.fitness.startOrContinueCampaignDelay(n.now, n.cfg.grace()):
 		// This node could win but is unfit to lead, so the fit nodes go first.
 		n.role, n.nextPreVoteAt = follower, n.fitness.deferCampaignUntil
 	case n.hasElectionQuorum():
@@ -246,8 +249,8 @@ func (n *Node) abandonElection() {
 	if was == elected {
 		// This node won but could not fetch what it lacks. Let a node that has those rounds go first, and release the
 		// peers from the lease that this node's heartbeats have started.
-		n.nextPreVoteAt += 2 * n.cfg.Lease
-		n.yieldToCandidatesUntil = n.nextPreVoteAt + n.cfg.Lease
+		n.nextPreVoteAt += 2 * n.cfg.grace()
+		n.yieldToCandidatesUntil = n.nextPreVoteAt + n.cfg.grace()
 		n.broadcastResign()
 	}
 }
@@ -268,7 +271,8 @@ func (n *Node) campaign() {
 			n.abandonElection()
 			return
 		}
-		n.yieldToCandidatesUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
+		// If this attempt fails, the other incomplete voter goes first.
+		n.yieldToCandidatesUntil = n.now + 2*n.cfg.grace()
 	}
 	// Remember which logs are in an unfinished catch-up. They may lack earlier rounds, so becomeElected must not choose
 	// this node's copy of them.
@@ -294,8 +298,14 @@ func (n *Node) campaign() {
 }
 
 // promiseTimeout is how long a candidate waits for its own promise, and then again for those of its peers. It doubles
-// with each of the first three failures, so that nodes with slow disks can elect a leader too.
-func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedCampaignCount, 3) }
+// with each failure, so that nodes with slow disks can elect a leader too.
+func (n *Node) promiseTimeout() time.Duration {
+	return min(n.cfg.Lease<<min(n.failedCampaignCount, maxPromiseDoublings), maxPromiseGraceMultiple*n.cfg.grace())
+}
+
+// A promiseTimeout grows to maxPromiseGraceMultiple grace periods, which even a lease of 40 ms reaches within
+// maxPromiseDoublings.
+const maxPromiseGraceMultiple, maxPromiseDoublings = 8, 8
 
 // startRequestingPromises asks the peers for their promises. The candidate's own promise is durable by now, so it
 // cannot give this epoch to another node after a crash. Its logs already refuse older epochs, so the positions at which

@@ -58,7 +58,7 @@ var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
 	// unfitDelayLeaseMultiple is how long an unfit node that could win an election waits for a fit node to campaign
-	// instead, as a multiple of Config.Lease.
+	// instead, as a multiple of Config.grace.
 	unfitDelayLeaseMultiple = 3
 	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff. It grows
 	// because the workload may be what makes each leader unfit, in which case handovers do not help. The pause is reset
@@ -144,9 +144,9 @@ func (f *fitness) handOverIfUnfit(n *Node) {
 		}
 	case f.unfitReasons == 0 || !candidates.canTakeOver(p):
 		*nominee = chosenSuccessor{}
-	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.nominatedAt && !nominee.declined:
+	case p.renewal.since(nominee.nominatedAt) && !nominee.declined:
 		f.beginDrain(n)
-	case n.now-nominee.nominatedAt > n.cfg.Lease:
+	case n.now-nominee.nominatedAt > n.cfg.grace():
 		f.failedNominee, *nominee = p.id, chosenSuccessor{}
 	}
 }

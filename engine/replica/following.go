@@ -90,7 +90,7 @@ func (n *Node) emitFollowLeader() {
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
-	n.grantedLeaseEnd, n.grantedLeaseHolder = max(n.grantedLeaseEnd, n.now+n.cfg.Lease), from
+	n.grantLease(from, m.Lease)
 	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	// Do not acknowledge the heartbeat before this node follows the sender. The lease granted above already holds off
 	// elections, but the leader must not rely on it yet.
@@ -108,9 +108,14 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
 	reason := n.nomination.handleNominatedFlag(n, m.Nominated)
+	if !n.canTakePartInElections() {
+		reason = NoVote
+	}
+	reachesThirdVoter := m.Reason == NoVote && n.probeThirdNode()
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.diskSpace, Devices: n.devices, Unfit: n.fitness.unfitReasons, Reason: reason,
+		Granted: reachesThirdVoter,
 	})
 	// Accept a promotion target only if it was chosen for this node's current Instance. An older target may not cover
 	// all the data that this node has lost.
@@ -142,6 +147,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	}
 	// The leader stops serving before it sends RESIGN, so the rest of its lease protects nothing.
 	n.grantedLeaseEnd = n.now
+	n.inheritedLease.release(n.now)
 	if n.leader == from {
 		n.leader = 0
 		n.emit(LeaderLost{})
@@ -152,7 +158,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.fitness.noteHandover(n.now)
 	}
 	if m.Unfit != 0 && !mutant.Is("third-node-competes") {
-		n.nextPreVoteAt += n.cfg.Lease // the successor goes first
+		n.nextPreVoteAt += n.cfg.grace() // the successor goes first
 	}
 	n.nomination.handleNominatedFlag(n, m.Nominated)
 	if n.Nominated(n.now) {

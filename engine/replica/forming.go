@@ -255,6 +255,7 @@ func (n *Node) onStagePersisted() {
 		// End the wait that New began in case this node had granted a lease before it started. Only a learner keeps
 		// waiting, because it may have granted one before it lost its data.
 		n.grantedLeaseEnd = n.now
+		n.inheritedLease.release(n.now)
 	}
 	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	n.resetPromotion()

@@ -67,6 +67,7 @@ type leadership struct {
 	probeRoundIndexes    []Index // per log, the probe round that must commit before serving resumes
 	logProgress          []leaderLogProgress
 	nominee              chosenSuccessor
+	outage               outageWatch
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
 	reportedLogRooms                            []LogRoom
@@ -101,10 +102,11 @@ type followerLogProgress struct {
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
 	n.leadership = leadership{electedAt: n.now, readOnly: true, logProgress: make([]leaderLogProgress, n.logCount())}
+	n.leadership.outage = outageWatch{observedAt: n.now, withoutCommitByLog: make([]time.Duration, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
-		p.joinedAsFollower, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging =
-			false, 0, Voter, false, nil, false
+		p.joinedAsFollower, p.instance, p.standing, p.promotionTarget, p.lagging = false, 0, Voter, nil, false
+		p.renewal, p.abstains, p.reachesThirdVoter = leaseRenewal{}, false, false
 		p.diskSpace, p.devices, p.unfitReasons = Space{}, nil, 0
 		p.installSessionID++
 		p.logProgress = make([]followerLogProgress, n.logCount())
@@ -150,21 +152,14 @@ func (n *Node) resetFollowerSession(p *peerState) {
 	p.installSessionID++
 }
 
-// leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
+// leaderTick times out an elected node's fetch, resigns to end an outage, and sends heartbeats when due.
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.election.deadline {
 		// Some log is still being fetched, since this node would otherwise be leading already.
 		n.abandonAfterFailedFetch(slices.Index(n.election.isFetchingByLog, true))
 		return
 	}
-	if n.commitsStalled() {
-		n.emitEvent(EventMuffled, 0, 0)
-		n.stallStepDownBackoff = min(max(2*n.stallStepDownBackoff, minHandoverInterval), 30*minHandoverInterval)
-		n.outOfElectionsUntil, n.nextStallStepDownAt =
-			n.now+stallPauseLeaseMultiple*n.cfg.Lease, n.now+n.stallStepDownBackoff
-		n.becomeFollower()
-		n.broadcastResign()
-		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
+	if n.role == leader && n.resignIfOthersCouldServe() {
 		return
 	}
 	if n.now >= n.leadership.nextHeartbeatAt {
@@ -172,49 +167,9 @@ func (n *Node) leaderTick() {
 	}
 }
 
-const (
-	// stepDownQuorumTimeoutMultiple is how long commits must stall before the leader steps down, as a multiple of
-	// Config.QuorumTimeout.
-	stepDownQuorumTimeoutMultiple = 5
-	// stallPauseLeaseMultiple is how long a leader that stepped down because commits stalled stays out of elections, as
-	// a multiple of Config.Lease.
-	stallPauseLeaseMultiple = 5
-)
-
-// commitsStalled reports whether a log has committed nothing for a long time, although both followers respond and have
-// free space for it. That happens when its connections are cut, or the network drops large packets. The followers would
-// then renew this leader's lease forever, although they might be able to commit under another leader.
-func (n *Node) commitsStalled() bool {
-	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt {
-		return false
-	}
-	since := time.Duration(0) // when the last follower joined
-	for i := range n.peers {
-		p := &n.peers[i]
-		if !p.joinedAsFollower || p.standing != Voter || n.now-p.lastHeardAt > n.cfg.Lease {
-			return false
-		}
-		since = max(since, p.joinedAt)
-		if n.leadership.openingRoundsApplied &&
-			slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader }) {
-			return false // it is still catching up, and could not lead
-		}
-	}
-	for log, s := range n.leadership.logProgress {
-		if !s.awaitingCommit || n.now-max(s.awaitingCommitSince, since) < stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout {
-			continue
-		}
-		isFull := func(p peerState) bool { return spaceOfLog(log, p.devices, p.diskSpace).Full }
-		if !spaceOfLog(log, n.devices, n.diskSpace).Full && !slices.ContainsFunc(n.peers, isFull) {
-			return true
-		}
-	}
-	return false
-}
-
 // sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.
 func (n *Node) sendHeartbeats() {
-	n.leadership.nextHeartbeatAt = n.now + n.cfg.Heartbeat
+	n.leadership.nextHeartbeatAt = n.now + n.heartbeatInterval()
 	// A leader that cannot do its work lets the lease expire, so that another node can lead.
 	if !n.canTakePartInElections() {
 		return
@@ -225,6 +180,9 @@ func (n *Node) sendHeartbeats() {
 			Kind: KindHeartbeat, Epoch: n.persistentState.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
 			Granted:   n.followerMayStopVoting(i),
 			Nominated: p.id == n.leadership.nominee.nomineeID,
+		}
+		if n.needsReportOnThirdNode(i) {
+			m.Reason = NoVote
 		}
 		if p.joinedAsFollower {
 			m.Instance = p.instance
@@ -243,12 +201,13 @@ func (n *Node) sendHeartbeats() {
 }
 
 // followerMayStopVoting reports whether follower i may become non-voting in order to repair its data. That requires
-// the other follower to be in sync. The followers get this permission in alternating periods of one lease each, so that
+// the other follower to be in sync. The followers get this permission in alternating grace periods, so that
 // two damaged ones never stop voting at once. It is given only in the first half of a period, so that the leader learns
 // whether it was used before the next period begins.
 func (n *Node) followerMayStopVoting(i int) bool {
-	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
-	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
+	period := n.cfg.grace()
+	turn, at := int64(n.now/period), n.now%period
+	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < period/2 && n.peersInSync(&n.peers[i])
 }
 
 // commitIndexes returns the commit index of each log, or nil until every log has reported.
@@ -261,39 +220,6 @@ func (l *leadership) commitIndexes() []Index {
 		c[k] = l.logProgress[k].commitIndex
 	}
 	return c
-}
-
-// LeaseEnd returns when this leader's lease expires, or 0 if it has none.
-func (n *Node) LeaseEnd() time.Duration {
-	start, ok := n.leaseStart()
-	if !ok {
-		return 0
-	}
-	return start + n.cfg.leaderLeaseDuration()
-}
-
-// leaseStart returns when the newest heartbeat was sent that a majority has acknowledged, counting this node. The
-// second result is false if there is no such heartbeat.
-func (n *Node) leaseStart() (time.Duration, bool) {
-	if n.role != leader && n.role != elected {
-		return 0, false
-	}
-	need := majorityOf(len(n.cfg.Nodes)) - 1
-	if need == 0 {
-		return n.now, true
-	}
-	var times [MaxNodes]time.Duration
-	acked := times[:0]
-	for i := range n.peers {
-		if n.peers[i].hasRenewedLease {
-			acked = append(acked, n.peers[i].leaseRenewedAt)
-		}
-	}
-	if len(acked) < need {
-		return 0, false
-	}
-	slices.Sort(acked)
-	return acked[len(acked)-need], true
 }
 
 // Serving reports whether this node may serve clients at that time.
@@ -311,6 +237,9 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 	}
 	p.joinedAsFollower, p.promotionTarget, p.joinedAt = true, nil, n.now
 	p.instance, p.standing, p.unfitReasons = m.Instance, m.Standing, m.Unfit
+	if m.Standing == Learner {
+		p.renewal.forget(n.now)
+	}
 	p.recordDiskSpace(n, m.Space, m.Devices)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
@@ -321,7 +250,8 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		return
 	}
 	p.recordDiskSpace(n, m.Space, m.Devices)
-	p.unfitReasons = m.Unfit
+	p.unfitReasons, p.reachesThirdVoter = m.Unfit, m.Granted
+	p.abstains = m.Reason != 0 && p.id != n.leadership.nominee.nomineeID // a nominee may merely decline
 	if p.id == n.leadership.nominee.nomineeID {
 		n.leadership.nominee.declined = m.Reason != 0
 	}
@@ -333,7 +263,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		if mutant.Is("lease-from-receipt") {
 			sent = n.now
 		}
-		p.leaseRenewedAt, p.hasRenewedLease = max(p.leaseRenewedAt, sent), true
+		p.renewal.record(sent, n.cfg.Lease, m.Lease)
 	}
 	switch {
 	case n.role != leader || !p.joinedAsFollower:
@@ -379,8 +309,7 @@ func (n *Node) choosePromotionTarget(p *peerState) bool {
 	// against a learner that has promised a later epoch and forgotten it. Only the third node could still win with that
 	// promise, and it would then refuse this leader's heartbeats. A learner cannot renew the lease, so the renewal came
 	// from the third node, which shows that it has no later epoch.
-	start, ok := n.leaseStart()
-	return ok && start >= p.promotionTargetChosenAt && n.now < start+n.cfg.leaderLeaseDuration()
+	return n.leaseRenewedSince(p.promotionTargetChosenAt)
 }
 
 // Progress gives the node the current state of one log. It does not keep p.
@@ -407,7 +336,8 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s := &n.leadership.logProgress[log]
 	moved := p.Commit > s.commitIndex || !s.progressKnown
 	if s.progressKnown && moved {
-		n.stallStepDownBackoff = 0
+		n.outageBackoff = 0
+		n.leadership.outage.onCommit(log)
 	}
 	s.progressKnown = true
 	s.lastIndex, s.commitIndex = p.Last, max(s.commitIndex, p.Commit)

@@ -64,8 +64,8 @@ type LevelReport struct {
 	// Persisted is the level on its disk and Supported the highest that its binary knows. Both are 0 if it has not
 	// been heard from.
 	Persisted, Supported uint16
-	// Reachable is set if a message from the node has arrived within the last Config.Lease. Only a leader hears from
-	// every node.
+	// Reachable is set if a message from the node has arrived within the last Config.Lease, or the last second if
+	// that is longer. Only a leader hears from every node.
 	Reachable bool
 }
 
@@ -116,7 +116,7 @@ func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
 	reports[0] = LevelReport{n.cfg.Self, levelOrBase(n.featureLevels.ownDurableLevel), levelOrBase(n.cfg.MaxLevel), true}
 	copy(reports[1:], n.featureLevels.peerLevels)
 	for i := range n.peers {
-		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].lastHeardAt < n.cfg.Lease
+		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].lastHeardAt < n.cfg.grace()
 	}
 	return reports
 }

@@ -42,10 +42,10 @@ const (
 	//
 	// If Confirmed is set, the leader treats that instance as non-voting, and Ends says how far it must flush each log
 	// to become a voter. If Granted is set, the other follower is an in-sync voter, so the receiver may stop voting for
-	// a repair.
+	// a repair. If Reason is NoVote, the leader cannot reach the other follower, and asks whether the receiver can.
 	KindHeartbeat
-	// KindHeartbeatAck echoes Sent, with Instance, Standing and Space. Reason is NoVote if the sender is nominated but
-	// cannot campaign.
+	// KindHeartbeatAck echoes Sent, with Instance, Standing and Space. Reason is NoVote if the sender cannot take part
+	// in elections, or is nominated but cannot campaign. Granted means that the other follower is a reachable voter.
 	KindHeartbeatAck
 	// KindResign announces that the leader of Epoch has stepped down, which ends its lease. Reason is NoVote if it
 	// hands over to the receiver because its own files are damaged.
@@ -101,7 +101,7 @@ const (
 	// before a restart. A node also gives this reason for half a lease period after its promise to another candidate.
 	LeaseRuns
 	// NoVote: the refusing node is a learner, has diverged, has a stalled or failed disk, or is staying out of
-	// elections because its commits stalled while it led.
+	// elections because it could not serve while it led.
 	NoVote
 )
 
@@ -145,4 +145,6 @@ type Message struct {
 	// Level is the feature level that the sender has persisted, and MaxLevel the highest that it supports. 0 stands for
 	// the base level.
 	Level, MaxLevel uint16
+	// Lease and Heartbeat are from the sender's Config. They are 0 if it runs an older release.
+	Lease, Heartbeat time.Duration
 }

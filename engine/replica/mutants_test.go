@@ -19,6 +19,7 @@ var mutants = []struct {
 	{"two-promises-one-epoch", 102, "the same epoch is promised to two candidates"},
 	{"promise-under-lease", 31, "a follower promises while the lease that it granted runs"},
 	{"restart-forgets-lease", 56, "a follower promises right after a restart"},
+	{"leader-counts-own-lease", 1, "a leader relies on a follower for longer than that follower's lease"},
 	{"lease-from-receipt", 22, "a leader counts its lease from the answer, not from the sending"},
 	{"commit-on-one-vote", 1, "a leader commits what one node has flushed"},
 	{"commit-old-epoch-by-count", 264, "a leader commits rounds of older epochs by counting"},

@@ -59,6 +59,7 @@ type Node struct {
 
 	grantedLeaseEnd     time.Duration // until then this node votes for nobody but grantedLeaseHolder
 	grantedLeaseHolder  NodeID
+	inheritedLease      inheritedLease
 	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
 	failedCampaignCount int
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
@@ -84,11 +85,11 @@ type Node struct {
 	// Until yieldToCandidatesUntil, this node lets other candidates go first, and says so when it votes for them. The
 	// time is set after a failed fetch, and when this node campaigns with an incomplete log.
 	yieldToCandidatesUntil time.Duration
-	// A leader whose commits have stalled steps down, and stays out of elections until outOfElectionsUntil. It does not
-	// step down for that reason again before nextStallStepDownAt.
-	outOfElectionsUntil, nextStallStepDownAt time.Duration
-	// stallStepDownBackoff is the least time between two step-downs because of stalled commits. A commit resets it.
-	stallStepDownBackoff time.Duration
+	// A leader that resigns to end an outage stays out of elections until outOfElectionsUntil. It does not resign for
+	// that reason again before nextOutageResignationAt.
+	outOfElectionsUntil, nextOutageResignationAt time.Duration
+	// outageBackoff is the least time between two such resignations. A commit resets it.
+	outageBackoff time.Duration
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
@@ -119,6 +120,11 @@ type peerState struct {
 	id NodeID
 	// connected means that a message has arrived since the connection was last lost.
 	connected bool
+	// heartbeat is the Config.Heartbeat in its last message, or 0.
+	heartbeat time.Duration
+
+	// Used while this node follows the third one; see Node.probeThirdNode.
+	reachableVoterUntil time.Duration
 
 	// Used while this node campaigns.
 	respondedToCampaign, voteGranted bool
@@ -132,8 +138,9 @@ type peerState struct {
 	sessionEndedAt          time.Duration // when its previous session ended, if there was one
 	instance                Instance
 	standing                Standing
-	leaseRenewedAt          time.Duration // when the newest heartbeat that it acknowledged was sent
-	hasRenewedLease         bool
+	renewal                 leaseRenewal
+	abstains                bool // its last response said that it cannot take part in an election
+	reachesThirdVoter       bool // its last response said that it reaches the other follower, a voter
 	lastHeardAt             time.Duration
 	promotionTarget         []End // see Node.choosePromotionTarget; nil until it is chosen
 	promotionTargetChosenAt time.Duration
@@ -176,11 +183,9 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	if n.formationStage() == Formed {
 		n.standing = standingOf(state)
 	}
-	// Leases are not persisted, so assume that this node granted one just before it stopped.
-	n.grantedLeaseEnd = now + cfg.Lease
-	if mutant.Is("restart-forgets-lease") {
-		n.grantedLeaseEnd = now
-	}
+	// Renewals are not persisted, so assume that this node granted one just before it stopped.
+	n.inheritedLease = newInheritedLease(&cfg, now)
+	n.grantedLeaseEnd = n.inheritedLease.end
 	n.nextPreVoteAt = n.grantedLeaseEnd + cfg.electionDelay(0)
 	n.formation.nextStageQueryAt = now
 	n.resetPromotion()
@@ -219,6 +224,7 @@ func (n *Node) emit(o Output) { n.pendingOutputs = append(n.pendingOutputs, o) }
 
 func (n *Node) send(to NodeID, m Message) {
 	m.Level, m.MaxLevel = n.featureLevels.ownDurableLevel, n.cfg.MaxLevel
+	m.Lease, m.Heartbeat = n.cfg.Lease, n.cfg.Heartbeat
 	n.emit(SendMessage{To: to, Message: m})
 }
 
@@ -385,7 +391,7 @@ func (n *Node) stepDown(requested bool) {
 }
 
 // canTakePartInElections reports whether this node may vote, campaign and send heartbeats: its disk works, its logs
-// have not diverged, and it has not withdrawn because its commits stalled.
+// have not diverged, and it has not withdrawn to end an outage.
 func (n *Node) canTakePartInElections() bool {
 	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.outOfElectionsUntil
 }
@@ -398,6 +404,7 @@ func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 		return
 	}
 	p.lastHeardAt, p.connected = n.now, true
+	n.recordPeerHeartbeat(p, m.Heartbeat)
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.dispatchFormationMessage(p, m)
@@ -438,10 +445,13 @@ func (n *Node) dispatchClusterMessage(p *peerState, m Message) {
 // epoch numbers.
 const maxEpochJump = 1 << 24
 
-// isWellFormedMessage reports whether a message's kind, epoch, standing and slice lengths are in range. Those from
-// another version or a hostile peer may not be.
+// isWellFormedMessage reports whether a message's kind, epoch, lease, standing and slice lengths are in range. Those
+// from another version or a hostile peer may not be.
 func (n *Node) isWellFormedMessage(m *Message) bool {
 	if m.Epoch > n.persistentState.Promised && m.Epoch-n.persistentState.Promised > maxEpochJump {
+		return false
+	}
+	if m.Lease < 0 || m.Heartbeat < 0 {
 		return false
 	}
 	switch m.Kind {
@@ -557,8 +567,17 @@ func (n *Node) peersInSync(except *peerState) bool {
 
 // isInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
 func (p *peerState) isInSync(now time.Duration, cfg *Config) bool {
-	return p.standing == Voter && p.keepsUp(now, cfg) &&
-		!slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
+	return p.standing == Voter && p.keepsUp(now, cfg) && p.hasCaughtUp()
+}
+
+// hasCaughtUp reports whether p has caught up with this leader at some time, in every log.
+func (p *peerState) hasCaughtUp() bool {
+	return !slices.ContainsFunc(p.logProgress, func(l followerLogProgress) bool { return !l.caughtUpUnderThisLeader })
+}
+
+// responds reports whether p follows this leader, and was heard from recently.
+func (p *peerState) responds(now time.Duration, cfg *Config) bool {
+	return p.joinedAsFollower && now-p.lastHeardAt <= cfg.grace()
 }
 
 // Connected tells the node that a peer is reachable again. A leader asks where the peer's logs end.

@@ -393,7 +393,7 @@ func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 	asks := func(t *testing.T, own End, peer Reason) *nodeRig {
 		s := newNodeRig(t, formed(8), own)
 		s.n.GivesUp(0)
-		s.advanceTime(incompleteLogWaitLeaseMultiple*DefaultLease - DefaultHeartbeat)
+		s.advanceTime(incompleteLogWaitGraceMultiple*DefaultLease - DefaultHeartbeat)
 		if len(s.sent(KindPreVote)) > 0 {
 			t.Fatal("it does not let the others go first")
 		}

@@ -38,6 +38,6 @@ func (m *Nomination) handleNominatedFlag(n *Node, nominated bool) Reason {
 		}
 		return NoVote
 	}
-	m.expiresAt = n.now + n.cfg.Lease
+	m.expiresAt = n.now + n.cfg.grace()
 	return 0
 }

@@ -249,7 +249,7 @@ const (
 	EventDiskFull
 	// EventDiskRoom: Peer's disk has free space again.
 	EventDiskRoom
-	// EventHandsOver: this node steps down in favor of Peer because its disk is full.
+	// EventHandsOver: this node steps down in favor of Peer, or of any node, because its disk is full.
 	EventHandsOver
 	// EventDataLost: the cluster cannot recover without an operator. Either all other nodes have lost data, or a
 	// suspect's election has found a log empty on all nodes. The event is repeated while that lasts.
@@ -265,8 +265,10 @@ const (
 	EventMuffled
 	// EventTransfer: this node steps down in favour of Peer on request.
 	EventTransfer
-	// EventUnfit: this node steps down in favor of Peer because it is unfit to lead.
+	// EventUnfit: this node steps down in favor of Peer, or of any node, because it is unfit to lead.
 	EventUnfit
+	// EventLeaseNotRenewed: this node steps down because its followers respond too late to renew its lease.
+	EventLeaseNotRenewed
 )
 
 var eventNames = [...]string{
@@ -296,6 +298,8 @@ var eventNames = [...]string{
 	EventMuffled:    "peers respond but nothing commits; stepping down (check the shards' connections, and the network for loss of large packets)",
 	EventTransfer:   "transferring leadership on request",
 	EventUnfit:      "this node is unfit to lead; transferring leadership",
+
+	EventLeaseNotRenewed: "peers respond too late to renew the lease; stepping down (check the round trip to them)",
 }
 
 // String returns the event's text for logs.

@@ -57,7 +57,8 @@ func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.ta
 func (n *Node) Repairs(id NodeID) bool {
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.connected || n.now-p.lastHeardAt > n.cfg.Lease || p.standing == Learner || (p.id == id && p.standing == Voter) {
+		if !p.connected || n.now-p.lastHeardAt > n.cfg.grace() || p.standing == Learner ||
+			(p.id == id && p.standing == Voter) {
 			return false
 		}
 	}

@@ -226,12 +226,12 @@ func TestNode_LeaderReportsThatPeersLostTheirData(t *testing.T) {
 		t.Error("it takes the node that it doesn't hear for one without data")
 	}
 	s.ack(2, Voter)
-	join(2)
 	s.advanceTime(DefaultLease / 2)
 	if s.saw(EventDataLost) {
 		t.Error("it tells while a majority renews its lease")
 	}
-	s.advanceTime(DefaultLease)
+	join(2)
+	s.advanceTime(DefaultHeartbeat)
 	if !s.saw(EventDataLost) {
 		t.Error("it doesn't tell")
 	}
@@ -294,7 +294,7 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 }
 
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
-	const beforeLastResort = incompleteLogWaitLeaseMultiple*DefaultLease - DefaultHeartbeat
+	const beforeLastResort = incompleteLogWaitGraceMultiple*DefaultLease - DefaultHeartbeat
 	s := newNodeRig(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
 	s.advanceTime(beforeLastResort)
 	if len(s.sent(KindPreVote)) > 0 {
@@ -318,7 +318,7 @@ func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
 		s := newNodeRig(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
 		s.ends = s.ends[:state.Logs]
 		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
-		s.advanceTime(3 * incompleteLogWaitLeaseMultiple * DefaultLease)
+		s.advanceTime(3 * incompleteLogWaitGraceMultiple * DefaultLease)
 		if !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
 		}

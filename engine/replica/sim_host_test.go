@@ -17,6 +17,8 @@ type host struct {
 	rate        float64 // of its clock
 	offset      time.Duration
 
+	lease time.Duration // of its next process; 0 stands for the world's
+
 	unfit    Unfitness
 	handedBy *Node // the process that last handed over because it was unfit, at lastHandoverAt
 	handedAt time.Duration
@@ -52,6 +54,8 @@ type host struct {
 type disk struct {
 	state Persistent
 	logs  []diskLog
+	// lease is the longest one that is recorded; see Config.PreviousLease.
+	lease time.Duration
 	// slow multiplies its times, hungUntil stops it.
 	slow                time.Duration
 	hungFrom, hungUntil time.Duration
@@ -461,6 +465,13 @@ func (h *host) start() {
 	if h.w.opt.churn {
 		cfg.Heartbeat, cfg.Lease = 50*time.Millisecond, churnLease
 	}
+	if h.w.opt.ownLeases && h.w.chance(0.5) {
+		h.lease = [...]time.Duration{200 * time.Millisecond, DefaultLease, 3 * time.Second}[rng.IntN(3)]
+	}
+	if h.lease != 0 {
+		cfg.Heartbeat, cfg.Lease = 0, h.lease
+	}
+	cfg.PreviousLease, h.disk.lease = h.disk.lease, max(h.disk.lease, h.lease)
 	node, err := New(cfg, s, h.clock())
 	if err != nil {
 		h.w.fail("node %d: %v", h.id, err)
@@ -540,6 +551,9 @@ func (h *host) housekeeping() {
 	h.after(150*time.Millisecond, func() {
 		for _, l := range h.logs {
 			l.housekeeping()
+		}
+		if h.node.InheritedLeaseEnded(h.clock()) {
+			h.disk.lease = h.lease
 		}
 		stalled := h.disk.hungUntil > h.w.now && h.w.now > h.disk.hungFrom+2*time.Second
 		if stalled != h.stalled {

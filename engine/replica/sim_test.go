@@ -11,7 +11,7 @@ import (
 
 // simulate runs one seed: faults, then rest.
 func simulate(seed uint64, all bool) *world {
-	w := newWorld(seed, simOptions{nodes: 3, logs: 2, heal: 60 * time.Second})
+	w := newWorld(seed, simOptions{nodes: 3, logs: 2, heal: 60 * time.Second, ownLeases: seed%7 < 2})
 	w.all = all
 	w.opt.faults = w.between(2*time.Second, 10*time.Second)
 	w.opt.loss = [...]float64{0, 0, 0, 0.02, 0.2}[w.rng.IntN(5)]

@@ -54,6 +54,7 @@ type simOptions struct {
 	pause           float64 // that the process is stopped at some place in a step
 	collide         bool    // elections begin at the same moment
 	churn           bool    // short leases, slow connections and disks, no leader lasts
+	ownLeases       bool    // each node has its own lease, and may get another at every start
 	lag             time.Duration
 	tail            Index // committed rounds that stay in memory
 	// how likely something goes wrong right after an election, while a follower catches up, while a candidate fetches

@@ -49,7 +49,7 @@ func (p *peerState) recordDiskSpace(n *Node, s Space, devices []DeviceSpace) {
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
 func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
-	return p.joinedAsFollower && now-p.lastHeardAt <= cfg.Lease && !p.lagsLongerThan(now, cfg.QuorumTimeout)
+	return p.responds(now, cfg) && !p.lagsLongerThan(now, cfg.QuorumTimeout)
 }
 
 // lagsLongerThan reports whether a round has been waiting for a follower's flush for longer than limit.
@@ -103,7 +103,7 @@ func (n *Node) updateQuorumSpace() {
 // leadership does not circulate among nearly full disks.
 func (n *Node) handOverIfFull() {
 	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullDiskHandoverDelay ||
-		(n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < minHandoverInterval) {
+		!n.mayHandOverForFullDisk() {
 		return
 	}
 	var to *peerState
@@ -120,6 +120,11 @@ func (n *Node) handOverIfFull() {
 		n.handedOverForFullDisk, n.fullDiskHandoverAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
 	}
+}
+
+// mayHandOverForFullDisk reports whether enough time has passed since this node last handed over for its full disk.
+func (n *Node) mayHandOverForFullDisk() bool {
+	return !n.handedOverForFullDisk || n.now-n.fullDiskHandoverAt >= minHandoverInterval
 }
 
 // Relieve makes a leader with damaged files hand over to an in-sync follower if the third node needs a catch-up. This
@@ -145,7 +150,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
-		case p.joinedAsFollower && n.now-p.lastHeardAt <= n.cfg.Lease:
+		case p.responds(n.now, &n.cfg):
 			lacking = true
 		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.lastHeardAt:
 			// A damaged leader has already handed over once during this follower's absence.
@@ -157,7 +162,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	}
 	soon = n.role == leader && to != nil && (lacking || pending) && n.nextDamageHandoverAt-n.now < peerAbsenceTimeout
 	if soon && n.leadership.serving && n.now >= n.nextDamageHandoverAt && lacking {
-		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.Lease), 10*minHandoverInterval)
+		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.grace()), 10*minHandoverInterval)
 		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
 		n.handOver(to, EventGivesWay, 0)
 	}
@@ -189,7 +194,8 @@ func (p *peerState) absentSince() time.Duration {
 	return p.sessionEndedAt
 }
 
-// handOver steps down in favor of a follower. If that successor fails, the third node campaigns one lease later.
+// handOver steps down in favor of a follower. If that successor fails, the third node campaigns a grace period
+// later.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.sawUnplannedResignation, n.resignationAt = what != EventTransfer, n.now
 	n.emitEvent(what, to.id, why)

@@ -84,5 +84,5 @@ func (p *peerState) deviceFullAfterFlush(log int) bool {
 func (p *peerState) keepsUpWithLog(log int, now time.Duration, cfg *Config) bool {
 	l := &p.logProgress[log]
 	lags := l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout
-	return p.joinedAsFollower && now-p.lastHeardAt <= cfg.Lease && !lags
+	return p.responds(now, cfg) && !lags
 }

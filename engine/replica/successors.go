@@ -53,5 +53,5 @@ func (s *successorChooser) canTakeOver(p *peerState) bool {
 
 // isLiveVoterWithSpace reports whether p is a connected voter with free space.
 func (s *successorChooser) isLiveVoterWithSpace(p *peerState) bool {
-	return p.joinedAsFollower && p.standing == Voter && s.now-p.lastHeardAt <= s.cfg.Lease && !p.diskSpace.Full
+	return p.responds(s.now, s.cfg) && p.standing == Voter && !p.diskSpace.Full
 }

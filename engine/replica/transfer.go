@@ -59,13 +59,13 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
 	p := n.peer(n.leadership.nominee.nomineeID)
 	switch {
-	case n.role != leader || p == nil || !p.joinedAsFollower || n.now-p.lastHeardAt > n.cfg.Lease:
+	case n.role != leader || p == nil || !p.responds(n.now, &n.cfg):
 		return false, ErrNomineeDown
 	case p.standing == Learner:
 		return false, ErrNomineeLearner
 	case p.standing == Suspect:
 		return false, ErrNomineeSuspect
-	case !p.hasRenewedLease || p.leaseRenewedAt < n.leadership.nominee.nominatedAt:
+	case !p.renewal.since(n.leadership.nominee.nominatedAt):
 		return false, ErrNomineeDown
 	case p.unfitReasons != 0:
 		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfitReasons)
@@ -102,7 +102,7 @@ func (n *Node) releaseFollowers(successor NodeID, resign Message) {
 	}
 	n.send(successor, resign)
 	n.grantCandidateTime(successor) // a third node older than 0.5.0 does not wait
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.grace())
 }
 
 // unflushedBytes returns how many bytes a follower has yet to flush.

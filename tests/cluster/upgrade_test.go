@@ -13,7 +13,8 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/peerwire/frame.go", Old: "NewestVersion() uint8 { return 9 }", New: "NewestVersion() uint8 { return 10 }"},
+	{File: "engine/peerwire/frame.go", Old: "NewestVersion() uint8 { return 10 }",
+		New: "NewestVersion() uint8 { return 11 }"},
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 
@@ -56,7 +57,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != site.Mortard() {
 		first := others(last)[0]
-		for _, version := range []string{"version=9", "version=10"} {
+		for _, version := range []string{"version=10", "version=11"} {
 			if !logged(t, r, first, "peer connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}

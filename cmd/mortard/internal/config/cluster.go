@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -228,6 +229,15 @@ func checkRemoteAddr(addr string) error {
 	return nil
 }
 
+const minHeartbeatMs = 10
+
+// defaultHeartbeatMs returns the default of lease_heartbeat_ms. It is valid even if the lease is not, so that only the
+// setting at fault is reported.
+func defaultHeartbeatMs(leaseMs int64) int64 {
+	lease := time.Duration(min(max(leaseMs, 0), maxClusterMs)) * time.Millisecond
+	return max(replica.HeartbeatFor(lease).Milliseconds(), minHeartbeatMs)
+}
+
 // checkTimeouts checks the replication limits. It applies to a standalone broker too, which may share the file.
 func (c *Config) checkTimeouts() []error {
 	var errs []error
@@ -236,7 +246,7 @@ func (c *Config) checkTimeouts() []error {
 		value int64
 		least int64
 	}{
-		{"lease_heartbeat_ms", c.LeaseHeartbeatMs, 10},
+		{"lease_heartbeat_ms", c.LeaseHeartbeatMs, minHeartbeatMs},
 		{"lease_ms", c.LeaseMs, 4 * c.LeaseHeartbeatMs},
 		{"quorum_timeout_ms", c.QuorumTimeoutMs, 1},
 		{"follower_soft_gap_ms", c.FollowerSoftGapMs, 1},

@@ -36,6 +36,22 @@ func secretFile(t *testing.T, text string) string {
 
 const goodSecret = "0123456789abcdef0123456789abcdef"
 
+func TestLeaseHeartbeat_FollowsAShortLeaseUnlessItIsSet(t *testing.T) {
+	for flags, want := range map[string]int64{
+		"--lease-ms=40": 10, "--lease-ms=200": 50, "--lease-ms=400": 100, "--lease-ms=1h": 100,
+		"--lease-ms=200 --lease-heartbeat-ms=20": 20,
+	} {
+		inv, err := Parse(strings.Fields(flags), nil, nil)
+		if err != nil || inv.Config.LeaseHeartbeatMs != want {
+			t.Errorf("%s: got %+v, %v; want a heartbeat of %d ms", flags, inv, err, want)
+		}
+	}
+	_, err := Parse([]string{"--lease-ms=39"}, nil, nil)
+	if err == nil || err.Error() != "lease_ms is 39: use 40 to 3600000" {
+		t.Errorf("a lease of 39 ms: %v", err)
+	}
+}
+
 func TestCheckCluster_AcceptsWhatWorks(t *testing.T) {
 	for name, change := range map[string]func(c *Config){
 		"on loopback without a secret": func(*Config) {},

@@ -101,6 +101,7 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	const unset = math.MinInt
 	c.EventLoops = unset // its default depends on TLS
 	c.MemoryBytes = unset
+	c.LeaseHeartbeatMs = unset // its default depends on the lease
 	if inv.File != "" {
 		text, err := textio.ReadFile(inv.File)
 		if err != nil {
@@ -132,6 +133,9 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	}
 	if c.EventLoops == unset {
 		c.EventLoops = thisHost.eventLoops(c.TLSCertFile != "")
+	}
+	if c.LeaseHeartbeatMs == unset {
+		c.LeaseHeartbeatMs = defaultHeartbeatMs(c.LeaseMs)
 	}
 	if c.MemoryBytes == unset {
 		c.MemoryBytes, c.memoryBytesUnset = memlimit.DefaultShardBytes, true

@@ -121,10 +121,11 @@ var settings = []setting{
 	{"tls_optional", "true or false", func(c *Config) any { return &c.TLSOptional },
 		"also accept clients that do not use TLS"},
 	{"lease_heartbeat_ms", "at least 10ms", func(c *Config) any { return &c.LeaseHeartbeatMs },
-		"interval between renewals of the leader's lease; at most a quarter of lease_ms"},
+		"interval between renewals of the leader's lease; at most a quarter of lease_ms, " +
+			"which is also the default if lease_ms is below 400"},
 	{"lease_ms", "four heartbeats to 1h", func(c *Config) any { return &c.LeaseMs },
 		"time without a lease renewal before another node may lead, and so roughly the failover time; " +
-			"stop all nodes before changing it"},
+			"change it in a rolling restart, once no node runs 0.8.0 or older"},
 	{"quorum_timeout_ms", "1ms to 1h", func(c *Config) any { return &c.QuorumTimeoutMs },
 		"how long a publish waits for a quorum before the cluster becomes read-only (0x6002)"},
 	{"follower_soft_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerSoftGapMs },

@@ -1,0 +1,117 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+// outageCase is a leader that both followers have joined, and what they then say in their responses to heartbeats.
+type outageCase struct {
+	begin     func(*nodeRig)
+	responses func(two, three *Message) // a response without a Kind is not sent
+	want      EventKind                 // 0 if the leader must stay
+}
+
+// stallCommits leaves round 10 uncommitted, after both followers have restarted and so never caught up.
+func stallCommits(s *nodeRig) {
+	s.progress(10, 9, PeerProgress{Node: 2, Instance: 12, Voter: true}, PeerProgress{Node: 3, Instance: 13, Voter: true})
+}
+
+func fillDisk(s *nodeRig) {
+	s.progress(10, 10, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 10})
+	s.do(func(now time.Duration) { s.n.SetSpace(now, Space{Full: true}) })
+}
+
+func stallLoop(s *nodeRig) {
+	s.do(func(now time.Duration) { s.n.SetUnfitness(now, StalledLoop) })
+}
+
+func cutOffThree(two, three *Message) { two.Granted, three.Kind = true, 0 }
+
+func TestOutage_TheLeaderResignsIfAndOnlyIfTheOthersCouldServe(t *testing.T) {
+	const late = 2 * DefaultLease
+	for name, c := range map[string]outageCase{
+		"neither follower has caught up": {stallCommits, func(_, _ *Message) {}, EventMuffled},
+		"one follower is only cut off":   {stallCommits, cutOffThree, EventMuffled},
+		"one follower is down":           {stallCommits, func(_, three *Message) { three.Kind = 0 }, 0},
+		"one follower's disk hangs":      {stallCommits, func(_, three *Message) { three.Reason = NoVote }, 0},
+		"one follower is full":           {stallCommits, func(_, three *Message) { three.Space.Full = true }, 0},
+		"the leader is full too": {
+			func(s *nodeRig) { fillDisk(s); s.progress(11, 10) },
+			func(_, three *Message) { three.Space.Room = 1 }, EventMuffled,
+		},
+		"renewals are late": {
+			func(*nodeRig) {}, func(two, three *Message) { two.Sent, three.Sent = two.Sent-late, three.Sent-late },
+			EventLeaseNotRenewed,
+		},
+		"one renewal is late":             {func(*nodeRig) {}, func(two, _ *Message) { two.Sent -= late }, 0},
+		"full, and a follower is cut off": {fillDisk, cutOffThree, EventHandsOver},
+		"full, and a follower nearly is": {
+			fillDisk, func(two, three *Message) { cutOffThree(two, three); two.Space.Room = 1 }, 0,
+		},
+		"stalled, and a follower is cut off": {
+			func(s *nodeRig) { s.do(func(now time.Duration) { s.n.Disconnected(now, 3) }); stallLoop(s) },
+			cutOffThree, EventUnfit,
+		},
+		"stalled like both followers": {
+			func(s *nodeRig) {
+				s.n.peers[0].unfitReasons, s.n.peers[1].unfitReasons = StalledLoop, StalledLoop
+				stallLoop(s)
+			},
+			func(two, three *Message) { two.Unfit, three.Unfit = StalledLoop, StalledLoop }, 0,
+		},
+	} {
+		t.Run(name, c.run)
+	}
+}
+
+func (c outageCase) run(t *testing.T) {
+	s := leadingTwoVoters(t)
+	c.begin(s)
+	began := s.now
+	for ; s.now < began+time.Minute && s.n.role == leader; s.advanceTime(DefaultHeartbeat) {
+		two := Message{Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: 2}
+		two.Space.Room = DefaultMinRoom
+		three := two
+		three.Instance = 3
+		c.responses(&two, &three)
+		s.recv(2, two)
+		s.recv(3, three)
+	}
+	took := s.now - began
+	switch {
+	case c.want == 0 && s.n.role != leader:
+		t.Errorf("it resigned after %v", took)
+	case c.want != 0 && (!s.saw(c.want) || took < maxOutage || took > maxOutage+2*DefaultLease):
+		t.Errorf("after %v it is %s, and has reported %+v", took, s.n.Role(), outputs[Event](s))
+	}
+}
+
+func TestOutage_AFollowerReportsWhetherItReachesAThirdVoter(t *testing.T) {
+	for name, c := range map[string]struct {
+		response Message
+		want     bool
+	}{
+		"it would vote":         {Message{Kind: KindPreVoteAck, Granted: true}, true},
+		"its lease still runs":  {Message{Kind: KindPreVoteAck, Reason: LeaseRuns}, true},
+		"its disk hangs":        {Message{Kind: KindPreVoteAck, Reason: NoVote}, false},
+		"it is a suspect":       {Message{Kind: KindPreVoteAck, Granted: true, Standing: Suspect}, false},
+		"it does not reach one": {Message{}, false},
+	} {
+		s := newNodeRig(t, formed(4))
+		s.follow(4)
+		ask := func() bool {
+			s.clear()
+			s.recv(2, Message{Kind: KindHeartbeat, Epoch: 4, Reason: NoVote})
+			return s.only(KindHeartbeatAck).Message.Granted
+		}
+		ask()
+		c.response.Session = s.only(KindPreVote).Message.Session
+		s.recv(3, c.response)
+		fresh := ask()
+		s.now += DefaultLease
+		if fresh != c.want || ask() || s.n.role != follower {
+			t.Errorf("%s: it reports %t at first, and is %s", name, fresh, s.n.Role())
+		}
+	}
+}
