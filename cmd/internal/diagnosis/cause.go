@@ -60,7 +60,7 @@ type evidence struct {
 // conclude names the cause. The order matters: a lack of CPU time lengthens every stage, and a slow disk or follower
 // also builds a backlog.
 func (e *evidence) conclude() *finding {
-	if f := e.findOutage(); f != nil {
+	if f := cmp.Or(e.findLeasePause(), e.findUnrenewedLease(), e.findOutage()); f != nil {
 		return f
 	}
 	if e.leader.publish.Count() == 0 {

@@ -37,6 +37,8 @@ type LatencyCounters struct {
 
 	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see. 0.7.0 does not report them"`
 
+	Lease *LeaseCounters `json:"lease,omitempty" doc:"Of a cluster node. 0.8.0 does not report it"`
+
 	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`
 	Followers []FollowerCounters `json:"followers" doc:"The nodes that have followed this one"`
 	Topics    []TopicCounters    `json:"topics,omitempty" doc:"With all_topics: those in use that the caller may see"`
@@ -86,6 +88,7 @@ type interval struct {
 	writeHangs   bool
 	stalls       stallIntervals
 	work         workIntervals
+	lease        leaseInterval
 	cpu          CPUUse
 	followers    []followerInterval
 	topics       []TopicCounters
@@ -117,6 +120,7 @@ func intervalOf(o *Observation, target time.Duration) *interval {
 	v.addWaits(before.Waits, after.Waits)
 	v.stalls = stallsBetween(before.DiskStalls, after.DiskStalls, v.duration)
 	v.work = workBetween(before, after)
+	v.lease = leaseBetween(before.Lease, after.Lease)
 	for i := range v.stages {
 		v.stages[i] = since(after.Stages[i], before.Stages[i])
 	}

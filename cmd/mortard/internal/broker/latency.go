@@ -38,6 +38,12 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 	}
 	c.BackgroundWork = workCounters(s.diagnostics.latency.Shards())
 	c.SampledFlush = new(totals.SampledFlush)
+	if n := s.clusterNode(); n != nil {
+		lease := n.LeaseStats()
+		c.Lease = &diagnosis.LeaseCounters{
+			LeaseUs: lease.Lease.Microseconds(), Expirations: lease.Expirations, PausedUs: lease.Paused.Microseconds(),
+		}
+	}
 	if b := s.currentBackend(); b != nil {
 		v := b.View()
 		c.Leads, c.Epoch = v.Writable, v.Epoch
