@@ -1,25 +1,27 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
-// leaseMarkerPrefix begins the name of an empty file that records a leader lease, such as "lease-5000ms". The file has
-// no content that could be damaged, and releases that do not know it ignore it.
+// leaseMarkerPrefix begins the name of an empty directory that records a leader lease, such as "lease-5000ms". It has
+// no content that could be damaged. Older releases ignore it, whereas their "dump --check" reports an empty file.
 const leaseMarkerPrefix = "lease-"
 
 func leaseMarkerName(lease time.Duration) string {
 	return fmt.Sprintf("%s%dms", leaseMarkerPrefix, (lease + time.Millisecond - 1).Milliseconds())
 }
 
-// leaseOfMarker returns the lease that a file's name records, or 0 if it is another file.
+// leaseOfMarker returns the lease that a name records, or 0 if it is not that of a marker.
 func leaseOfMarker(name string) time.Duration {
 	lease, err := time.ParseDuration(strings.TrimPrefix(name, leaseMarkerPrefix))
 	if err != nil || lease <= 0 || leaseMarkerName(lease) != name {
@@ -54,7 +56,7 @@ func OpenLeaseRecord(w Waiter, dir string, lease time.Duration) (*LeaseRecord, e
 		return r, nil
 	}
 	if !slices.Contains(names, own) {
-		err = createEmptyFile(io, filepath.Join(dir, own))
+		err = createMarker(io, filepath.Join(dir, own))
 	}
 	if err == nil {
 		// A killed process may have left an existing name only in a cache.
@@ -66,7 +68,11 @@ func OpenLeaseRecord(w Waiter, dir string, lease time.Duration) (*LeaseRecord, e
 	return r, nil
 }
 
-func createEmptyFile(io *diskio.Blocking, path string) error {
+// createMarker creates an empty directory, or an empty file if the disk has no block left for one.
+func createMarker(io *diskio.Blocking, path string) error {
+	if _, err := io.Run(ring.Op{Kind: ring.Mkdir, Path: path}); !errors.Is(err, syscall.ENOSPC) {
+		return err
+	}
 	op, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
 	if err != nil {
 		return err

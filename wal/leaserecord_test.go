@@ -1,9 +1,11 @@
 package wal
 
 import (
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -34,6 +36,12 @@ func TestLeaseRecord_KeepsALeaseUntilItIsDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	start(0, 5*time.Second)
+
+	disk.Inject(simdisk.Fault{Kind: ring.Mkdir, Count: 1, Err: syscall.ENOSPC})
+	if _, err := OpenLeaseRecord(disk, dir, time.Hour); err != nil {
+		t.Fatalf("on a full disk: %v", err)
+	}
+	start(0, time.Hour)
 }
 
 func TestLeaseOfMarker_IgnoresOtherFiles(t *testing.T) {

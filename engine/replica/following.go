@@ -90,7 +90,7 @@ func (n *Node) emitFollowLeader() {
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
-	n.grantLease(from, m.Lease)
+	n.grantedLeaseEnd, n.grantedLeaseHolder = n.inheritedLease.renew(n.now, n.cfg.Lease, m.Lease), from
 	n.nextPreVoteAt = n.grantedLeaseEnd + n.cfg.electionDelay(0)
 	// Do not acknowledge the heartbeat before this node follows the sender. The lease granted above already holds off
 	// elections, but the leader must not rely on it yet.
@@ -111,7 +111,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 	if !n.canTakePartInElections() {
 		reason = NoVote
 	}
-	reachesThirdVoter := m.Reason == NoVote && n.probeThirdNode()
+	reachesThirdVoter := m.Reason == NoVote && probeThirdNode(n)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.diskSpace, Devices: n.devices, Unfit: n.fitness.unfitReasons, Reason: reason,

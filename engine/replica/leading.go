@@ -67,7 +67,6 @@ type leadership struct {
 	probeRoundIndexes    []Index // per log, the probe round that must commit before serving resumes
 	logProgress          []leaderLogProgress
 	nominee              chosenSuccessor
-	outage               outageWatch
 
 	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
 	reportedLogRooms                            []LogRoom
@@ -102,7 +101,7 @@ type followerLogProgress struct {
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
 	n.leadership = leadership{electedAt: n.now, readOnly: true, logProgress: make([]leaderLogProgress, n.logCount())}
-	n.leadership.outage = outageWatch{observedAt: n.now, withoutCommitByLog: make([]time.Duration, n.logCount())}
+	n.outage.onElected(n.now, n.logCount())
 	for i := range n.peers {
 		p := &n.peers[i]
 		p.joinedAsFollower, p.instance, p.standing, p.promotionTarget, p.lagging = false, 0, Voter, nil, false
@@ -159,7 +158,7 @@ func (n *Node) leaderTick() {
 		n.abandonAfterFailedFetch(slices.Index(n.election.isFetchingByLog, true))
 		return
 	}
-	if n.role == leader && n.resignIfOthersCouldServe() {
+	if n.role == leader && n.outage.resignIfOthersCouldServe(n) {
 		return
 	}
 	if n.now >= n.leadership.nextHeartbeatAt {
@@ -169,7 +168,7 @@ func (n *Node) leaderTick() {
 
 // sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.
 func (n *Node) sendHeartbeats() {
-	n.leadership.nextHeartbeatAt = n.now + n.heartbeatInterval()
+	n.leadership.nextHeartbeatAt = n.now + n.cfg.heartbeatInterval(n.peers)
 	// A leader that cannot do its work lets the lease expire, so that another node can lead.
 	if !n.canTakePartInElections() {
 		return
@@ -181,7 +180,7 @@ func (n *Node) sendHeartbeats() {
 			Granted:   n.followerMayStopVoting(i),
 			Nominated: p.id == n.leadership.nominee.nomineeID,
 		}
-		if n.needsReportOnThirdNode(i) {
+		if needsReportOnThirdNode(n, i) {
 			m.Reason = NoVote
 		}
 		if p.joinedAsFollower {
@@ -309,7 +308,9 @@ func (n *Node) choosePromotionTarget(p *peerState) bool {
 	// against a learner that has promised a later epoch and forgotten it. Only the third node could still win with that
 	// promise, and it would then refuse this leader's heartbeats. A learner cannot renew the lease, so the renewal came
 	// from the third node, which shows that it has no later epoch.
-	return n.leaseRenewedSince(p.promotionTargetChosenAt)
+	return slices.ContainsFunc(n.peers, func(other peerState) bool {
+		return other.renewal.since(p.promotionTargetChosenAt) && n.now < other.renewal.end
+	})
 }
 
 // Progress gives the node the current state of one log. It does not keep p.
@@ -336,8 +337,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s := &n.leadership.logProgress[log]
 	moved := p.Commit > s.commitIndex || !s.progressKnown
 	if s.progressKnown && moved {
-		n.outageBackoff = 0
-		n.leadership.outage.onCommit(log)
+		n.outage.onCommit(log)
 	}
 	s.progressKnown = true
 	s.lastIndex, s.commitIndex = p.Last, max(s.commitIndex, p.Commit)

@@ -54,21 +54,21 @@ func (l *inheritedLease) release(now time.Duration) { l.end = min(l.end, now) }
 // delete its record of Config.PreviousLease.
 func (n *Node) InheritedLeaseEnded(now time.Duration) bool { return now >= n.inheritedLease.end }
 
-// grantLease promises the sender of a heartbeat to vote for no other node for a while. The parameter stated is the
-// sender's lease, or 0 if it runs an older release.
-func (n *Node) grantLease(to NodeID, stated time.Duration) {
-	lease, inherited := n.cfg.Lease, &n.inheritedLease
+// renew returns until when a follower promises the sender of a heartbeat to vote for no other node. The parameter own
+// is the follower's lease, and stated is the sender's, or 0 if it runs an older release.
+func (l *inheritedLease) renew(now, own, stated time.Duration) time.Duration {
+	lease := own
 	switch {
 	case stated != 0:
 		// The sender's election has ended every earlier lease, and it never relies on a renewal for longer than stated.
-		inherited.end = min(inherited.end, inherited.startedAt+stated)
+		l.end = min(l.end, l.startedAt+stated)
 	case !mutant.Is("older-leader-lease-assumed"):
-		lease = inherited.longest
+		lease = l.longest
 	}
 	if mutant.Is("heartbeat-ends-inherited-lease") {
-		inherited.release(n.now)
+		l.release(now)
 	}
-	n.grantedLeaseEnd, n.grantedLeaseHolder = max(n.now+lease, inherited.end), to
+	return max(now+lease, l.end)
 }
 
 // leaseRenewal is what a leader knows of the promise that one follower has made. The zero value is no promise.
@@ -119,31 +119,20 @@ func (n *Node) LeaseEnd() time.Duration {
 	return longest.end
 }
 
-// leaseRenewedSince reports whether this leader holds a lease from a heartbeat that was sent at t or later.
-func (n *Node) leaseRenewedSince(t time.Duration) bool {
-	for i := range n.peers {
-		if r := &n.peers[i].renewal; r.since(t) && n.now < r.end {
-			return true
-		}
-	}
-	return false
-}
-
-// recordPeerHeartbeat notes how often a peer expects heartbeats, which is 0 for an older release. A leader adopts the
-// shortest interval, since a follower with a shorter lease would otherwise give up on it between two heartbeats.
-func (n *Node) recordPeerHeartbeat(p *peerState, stated time.Duration) {
+// recordHeartbeat notes how often a peer expects heartbeats, which is 0 for an older release.
+func (p *peerState) recordHeartbeat(stated time.Duration) {
 	p.heartbeat = 0
 	if stated != 0 {
 		p.heartbeat = max(stated, minStatedHeartbeat)
 	}
-	n.leadership.nextHeartbeatAt = min(n.leadership.nextHeartbeatAt, n.now+n.heartbeatInterval())
 }
 
-// heartbeatInterval returns the time between two heartbeats of this leader.
-func (n *Node) heartbeatInterval() time.Duration {
-	interval := n.cfg.Heartbeat
-	for i := range n.peers {
-		if stated := n.peers[i].heartbeat; stated != 0 {
+// heartbeatInterval returns the time between two heartbeats of a leader. It is the shortest interval of any node, since
+// a follower with a shorter lease would otherwise give up on the leader between two heartbeats.
+func (c *Config) heartbeatInterval(peers []peerState) time.Duration {
+	interval := c.Heartbeat
+	for i := range peers {
+		if stated := peers[i].heartbeat; stated != 0 {
 			interval = min(interval, stated)
 		}
 	}

@@ -11,10 +11,11 @@ func leaseRig(t *testing.T, lease, previous time.Duration) *nodeRig {
 	s := startNodeRig(t, 1, three, formed(4))
 	cfg := s.n.cfg
 	cfg.Heartbeat, cfg.Lease, cfg.PreviousLease = 0, lease, previous
-	var err error
-	if s.n, err = New(cfg, formed(4), 0); err != nil {
+	n, err := New(cfg, formed(4), 0)
+	if err != nil {
 		t.Fatal(err)
 	}
+	s.n = n
 	s.drain()
 	return s
 }

@@ -78,6 +78,7 @@ type Node struct {
 
 	fitness       fitness
 	stallDetector stallDetector
+	outage        outageWatch
 
 	diskStalled, diskFailed, resignedUntilRestart bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
@@ -85,11 +86,8 @@ type Node struct {
 	// Until yieldToCandidatesUntil, this node lets other candidates go first, and says so when it votes for them. The
 	// time is set after a failed fetch, and when this node campaigns with an incomplete log.
 	yieldToCandidatesUntil time.Duration
-	// A leader that resigns to end an outage stays out of elections until outOfElectionsUntil. It does not resign for
-	// that reason again before nextOutageResignationAt.
-	outOfElectionsUntil, nextOutageResignationAt time.Duration
-	// outageBackoff is the least time between two such resignations. A commit resets it.
-	outageBackoff time.Duration
+	// A leader that resigns to end an outage stays out of elections until outOfElectionsUntil.
+	outOfElectionsUntil time.Duration
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
@@ -123,7 +121,7 @@ type peerState struct {
 	// heartbeat is the Config.Heartbeat in its last message, or 0.
 	heartbeat time.Duration
 
-	// Used while this node follows the third one; see Node.probeThirdNode.
+	// Used while this node follows the third one; see probeThirdNode.
 	reachableVoterUntil time.Duration
 
 	// Used while this node campaigns.
@@ -404,7 +402,8 @@ func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 		return
 	}
 	p.lastHeardAt, p.connected = n.now, true
-	n.recordPeerHeartbeat(p, m.Heartbeat)
+	p.recordHeartbeat(m.Heartbeat)
+	n.leadership.nextHeartbeatAt = min(n.leadership.nextHeartbeatAt, n.now+n.cfg.heartbeatInterval(n.peers))
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.dispatchFormationMessage(p, m)

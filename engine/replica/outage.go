@@ -37,6 +37,18 @@ type outageWatch struct {
 	observedAt                        time.Duration
 	withoutLease, diskFull, loopStall time.Duration
 	withoutCommitByLog                []time.Duration
+
+	// These outlast a leadership. The node does not resign again before nextResignationAt, which is backoff after its
+	// last resignation.
+	nextResignationAt, backoff time.Duration
+}
+
+// onElected starts the counts of a new leadership.
+func (w *outageWatch) onElected(now time.Duration, logs int) {
+	*w = outageWatch{
+		observedAt: now, withoutCommitByLog: make([]time.Duration, logs),
+		nextResignationAt: w.nextResignationAt, backoff: w.backoff,
+	}
 }
 
 // outageCause is the reason for a resignation, as it is reported.
@@ -50,7 +62,7 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 	// A leader that was paused has yet to find out what works.
 	elapsed := min(n.now-w.observedAt, n.cfg.Heartbeat)
 	w.observedAt = n.now
-	othersCanElect := n.followersCanElect()
+	othersCanElect := followersCanElect(n)
 	overdue := func(total *time.Duration, refusing, othersCanWrite bool, limit time.Duration) bool {
 		if !refusing {
 			*total = 0
@@ -64,7 +76,7 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 	}
 	var cause outageCause
 	anyFit := slices.ContainsFunc(n.peers, func(p peerState) bool { return p.unfitReasons == 0 })
-	if overdue(&w.diskFull, n.diskSpace.Full, anyFit && n.followersHaveRoom() && n.mayHandOverForFullDisk(), maxOutage) {
+	if overdue(&w.diskFull, n.diskSpace.Full, anyFit && followersHaveRoom(n) && n.mayHandOverForFullDisk(), maxOutage) {
 		cause = outageCause{EventHandsOver, protocol.CodeStorageHighWatermark}
 	}
 	stalled := n.fitness.unfitReasons&StalledLoop != 0
@@ -84,12 +96,12 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 	return cause, cause.event != 0
 }
 
-// onCommit restarts the count of a log whose commit index has advanced.
-func (w *outageWatch) onCommit(log int) { w.withoutCommitByLog[log] = 0 }
+// onCommit restarts the count of a log whose commit index has advanced, and resets the backoff.
+func (w *outageWatch) onCommit(log int) { w.withoutCommitByLog[log], w.backoff = 0, 0 }
 
 // followersCanElect reports whether the other two nodes could elect a leader without this one. A follower that this
 // leader cannot reach counts if the other follower reaches it.
-func (n *Node) followersCanElect() bool {
+func followersCanElect(n *Node) bool {
 	if len(n.peers) == 0 {
 		return false
 	}
@@ -111,7 +123,7 @@ func (n *Node) followersCanElect() bool {
 }
 
 // followersHaveRoom reports whether both followers have Config.MinRoom, as far as this leader can know.
-func (n *Node) followersHaveRoom() bool {
+func followersHaveRoom(n *Node) bool {
 	return !slices.ContainsFunc(n.peers, func(p peerState) bool {
 		neverReported := !p.responds(n.now, &n.cfg) && p.diskSpace == Space{}
 		return p.diskSpace.Full || (p.diskSpace.Room < n.cfg.MinRoom && !neverReported)
@@ -119,9 +131,9 @@ func (n *Node) followersHaveRoom() bool {
 }
 
 // resignIfOthersCouldServe ends an outage that another leader would not have. It reports whether this node resigned.
-func (n *Node) resignIfOthersCouldServe() bool {
-	cause, due := n.leadership.outage.observe(n)
-	if !due || n.now < n.nextOutageResignationAt {
+func (w *outageWatch) resignIfOthersCouldServe(n *Node) bool {
+	cause, due := w.observe(n)
+	if !due || n.now < w.nextResignationAt {
 		return false
 	}
 	n.emitEvent(cause.event, 0, cause.code)
@@ -131,8 +143,8 @@ func (n *Node) resignIfOthersCouldServe() bool {
 	if cause.event == EventHandsOver {
 		n.handedOverForFullDisk, n.fullDiskHandoverAt = true, n.now
 	}
-	n.outageBackoff = min(max(2*n.outageBackoff, minHandoverInterval), maxOutageBackoff)
-	n.nextOutageResignationAt = n.now + n.outageBackoff
+	w.backoff = min(max(2*w.backoff, minHandoverInterval), maxOutageBackoff)
+	w.nextResignationAt = n.now + w.backoff
 	n.outOfElectionsUntil = n.now + abstainGraceMultiple*n.cfg.grace()
 	n.becomeFollower()
 	n.broadcastResign()
@@ -142,7 +154,7 @@ func (n *Node) resignIfOthersCouldServe() bool {
 
 // needsReportOnThirdNode reports whether this leader asks follower i if it reaches the other follower. Only then can
 // the leader tell a node that is down from one that is merely cut off from it.
-func (n *Node) needsReportOnThirdNode(i int) bool {
+func needsReportOnThirdNode(n *Node, i int) bool {
 	refusing := n.leadership.readOnly || n.diskSpace.Full || n.fitness.unfitReasons&StalledLoop != 0
 	return n.role == leader && refusing && !n.peers[1-i].responds(n.now, &n.cfg)
 }
@@ -152,7 +164,7 @@ func (n *Node) needsReportOnThirdNode(i int) bool {
 const thirdNodeProbe = 0
 
 // probeThirdNode makes a follower probe the other follower. It reports whether a recent probe found a voter there.
-func (n *Node) probeThirdNode() bool {
+func probeThirdNode(n *Node) bool {
 	for i := range n.peers {
 		if p := &n.peers[i]; p.id != n.leader {
 			n.send(p.id, Message{Kind: KindPreVote, Epoch: n.persistentState.Promised + 1, Session: thirdNodeProbe})

@@ -28,7 +28,11 @@ func TestLeaderLease_AShorterOneWaitsForAnOlderLeaderAndRollsBack(t *testing.T) 
 			_, err := os.Stat(filepath.Join(d.Nodes[i].DataDir, "lease-3000ms"))
 			check(t, err)
 		}
-		d.restart(followers[0], release) // which must not mind the record of the lease
+		// The older release must not mind the record of the lease.
+		d.Stop(followers[0])
+		execute(t, nil, "", release.mortarmq, "dump", "--check", d.Nodes[followers[0]].DataDir).output(t)
+		d.launch(followers[0], release)
+		d.awaitHealthy()
 		d.restart(followers[0], current)
 		for _, i := range followers {
 			d.Nodes[i].Config["lease_ms"] = 200
