@@ -27,7 +27,8 @@ const prober = 100
 
 func TestStandstill_OfOneNodeIsOutlasted(t *testing.T) {
 	hang := func(h *host) {
-		free := h.disk.Inject(simdisk.Fault{Kind: ring.WriteSync, Count: 1, Hang: true, Hit: func() { h.w.note("a flush of node %d hangs", h.id) }})
+		free := h.disk.Inject(simdisk.Fault{Kind: ring.WriteSync, Path: "*.mmj", Count: 1, Hang: true,
+			Hit: func() { h.w.note("a flush of node %d hangs", h.id) }})
 		h.hangs, h.hungUntil = append(h.hangs, free), h.w.now+longFlush
 	}
 	for _, c := range []struct {
