@@ -53,7 +53,7 @@ func (s *nodeSearch) open(ctx context.Context) (conn *Conn, addr string, err err
 		s.lastElection, s.followedElection = latest, latest
 		attempt, cancel := latest.untilNext(ctx)
 		if isNews {
-			conn = s.link.openWinner(attempt, latest, s.attemptTimeout())
+			conn = s.link.openWinner(attempt, latest)
 		}
 		if conn == nil && (!isNews || attempt.Err() == nil) {
 			addr = s.nextOrRestart()

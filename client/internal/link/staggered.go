@@ -64,7 +64,11 @@ func (ln *Link) openStaggered(
 }
 
 // openWinner connects to the winner of e, and waits until it serves. It returns nil if that fails.
-func (ln *Link) openWinner(ctx context.Context, e *election, timeout time.Duration) *Conn {
+//
+// The winner gets the whole dial timeout. All clients arrive there at once, and those that gave up early would only
+// queue again.
+func (ln *Link) openWinner(ctx context.Context, e *election) *Conn {
+	timeout := ln.cfg.DialTimeout
 	conn := ln.openStaggered(ctx, ln.leaders.winnerAddrs(e), timeout, 0, func(conn *Conn) bool {
 		report := conn.BrokerInfo.Leadership
 		return report == nil || report.NodeID == e.winner // an older node does not say which it is
@@ -78,7 +82,7 @@ func (ln *Link) openWinner(ctx context.Context, e *election, timeout time.Durati
 	// consumer groups. If that takes longer than the timeout, the session gets a refusal and searches as usual.
 	if report := conn.BrokerInfo.Leadership; report != nil && report.Epoch < e.epoch {
 		wait := protocol.Watch{Epoch: report.Epoch, WaitMs: uint32(timeout.Milliseconds())}
-		if _, err := conn.awaitLeadership(wait, ln.cfg.DialTimeout); err != nil {
+		if _, err := conn.awaitLeadership(wait, timeout); err != nil {
 			conn.Close()
 			return nil
 		}

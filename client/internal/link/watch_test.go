@@ -62,6 +62,23 @@ func TestWatch_SessionsFollowEachElection(t *testing.T) {
 	}
 }
 
+func TestWatch_ASlowWinnerIsAwaitedOnOneConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t)
+		s, _ := startIdleSession(t, c.connect(nodeAddrs, c.nodes[1].feed))
+		time.Sleep(time.Second)
+		before := len(c.dialedAddrs())
+		c.silence(0)
+		c.announce(2, 2, 0, 1)
+		time.Sleep(4 * time.Second)
+		c.announce(2, 2, 0, 2)
+		s.expectAt(t, 2, time.Millisecond)
+		if dialed := c.dialedAddrs()[before:]; len(dialed) != 1 {
+			t.Errorf("it has dialed %v", dialed)
+		}
+	})
+}
+
 func TestWatch_ACallLeavesASilentLeader(t *testing.T) {
 	for _, idle := range []time.Duration{0, 2 * IdleTimeout} { // with an open connection, and with a dial that hangs
 		t.Run(fmt.Sprint(idle), func(t *testing.T) {
