@@ -175,14 +175,7 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 // reached, at most until ctx ends. The Future reports every error, including those of the call itself. Flush and Close
 // report failures that were not read from a Future.
 func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
-	f := new(Future)
-	if err := p.enqueue(ctx, &m, f, nil); err != nil {
-		p.mu.Lock()
-		p.unreportedFailures.add(f, err)
-		p.mu.Unlock()
-		f.finish(Result{Tag: m.Tag}, err)
-	}
-	return f
+	return p.sendAsync(ctx, &m, nil)
 }
 
 // SendFunc is SendAsync with a callback instead of a Future, which costs less. If it returns nil, done is called

@@ -91,7 +91,8 @@ func fieldTypes(t *doc.Type) map[string]string {
 
 // public lists the packages that other modules can import. Their exported names can never change once released.
 const public = `
-	protocol client client/admin client/mortartest ring wal wal/simdisk sim net/admin net/client net/kafka net/peer
+	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk sim
+	net/admin net/client net/kafka net/peer
 	engine engine/coord engine/deadletter engine/dedupsnap engine/group engine/ledger engine/metadata engine/mpsc
 	engine/peerwire engine/replica
 	bench bench/compare bench/peers

@@ -84,7 +84,9 @@ func TestJSON_HasTheValuesOfTheTextFormat(t *testing.T) {
 func TestJSON_CutsAHugeRecordAndKeepsItValid(t *testing.T) {
 	for _, unit := range []string{"x", "é", "😀", "\x00", `"`} {
 		huge := strings.Repeat(unit, 100_000)
-		line := jsonOf(func(l *slog.Logger) { l.Warn(huge, "stacks", huge, "after", "kept", logevent.LogDropped.Attr()) })
+		line := jsonOf(func(l *slog.Logger) {
+			l.Warn(huge, "stacks", huge, "after", "kept", logevent.LogDropped.Attr())
+		})
 		record := decodeLine(t, line)
 		if !strings.HasSuffix(record["stacks"].(string), unit+"...") || len(line) < maxRecordBytes*3/4 ||
 			record["after"] != "kept" || record["event"] != "log.dropped" {
@@ -101,7 +103,9 @@ func TestJSON_CutsAHugeRecordAndKeepsItValid(t *testing.T) {
 }
 
 func FuzzJSON_TextStaysText(f *testing.F) {
-	for _, text := range []string{"", "a\",\"level\":\"ERROR", "a\n{}\r\t\\", "\x1b[2J\x7f\u0085\u2028\U000e0001", "\xffé<"} {
+	for _, text := range []string{
+		"", "a\",\"level\":\"ERROR", "a\n{}\r\t\\", "\x1b[2J\x7f\u0085\u2028\U000e0001", "\xffé<",
+	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
