@@ -22,17 +22,17 @@ var mutants = []struct {
 	{"leader-counts-own-lease", 56, "a leader relies on a follower for longer than that follower's lease"},
 	{"lease-from-receipt", 220, "a leader counts its lease from the answer, not from the sending"},
 	{"commit-on-one-vote", 1, "a leader commits what one node has flushed"},
-	{"commit-old-epoch-by-count", 264, "a leader commits rounds of older epochs by counting"},
+	{"commit-old-epoch-by-count", 82, "a leader commits rounds of older epochs by counting"},
 	{"ack-before-flush", 1, "a follower vouches for rounds that are not durable"},
 	{"replaced-flush-counts", 205, "the flush of a round that was replaced counts for its successor"},
-	{"stale-epoch-taken", 295, "a follower goes on taking rounds of an epoch after it promised a higher one"},
+	{"stale-epoch-taken", 209, "a follower goes on taking rounds of an epoch after it promised a higher one"},
 	{"no-truncation", 5, "a follower keeps rounds that differ from the leader's"},
-	{"candidate-skips-fetch", 2, "an elected node leads without the rounds that it lacks"},
+	{"candidate-skips-fetch", 3, "an elected node leads without the rounds that it lacks"},
 	{"empty-disk-votes", 10, "a node with an empty disk counts at once"},
 	{"learner-votes", 1, "a learner's flushes count"},
-	{"learner-cured-early", 64, "a node counts again before it has what is committed"},
-	{"suspect-votes", 39, "a node that lost rounds from its journal counts in elections"},
-	{"old-notice-believed", 275, "a follower gives up rounds that the leader counts on"},
+	{"learner-cured-early", 986, "a node counts again before it has what is committed"},
+	{"suspect-votes", 12, "a node that lost rounds from its journal counts in elections"},
+	{"old-notice-believed", 674, "a follower gives up rounds that the leader counts on"},
 }
 
 func TestMutants_AreCaught(t *testing.T) {
