@@ -14,6 +14,12 @@ type Append = port.Append
 // from 0 in each epoch and wrap at 2^31.
 type EpochProducer = port.EpochProducer
 
+// Schedule says when the messages of an Append are due. The zero value means at once.
+type Schedule = port.Schedule
+
+// BatchPart holds consecutive messages of an Append that are due at the same time.
+type BatchPart = port.BatchPart
+
 // Import gives the position of a batch, or of a gap in the sequences, in a topic that is being copied from Kafka.
 type Import = port.Import
 
@@ -41,7 +47,7 @@ func (in *Ingress) Append(a *Append) {
 // Admits reports whether the shard's queue has space for the given Append. As the queue fills, the topics with the most
 // queued data are refused first.
 func (in *Ingress) Admits(a *Append) bool {
-	return !in.engine.shardOf(a.Topic.ID, a.Partition).IsQueueTooFull(a.Topic.ID, len(a.Batch))
+	return !in.engine.shardOf(a.Topic.ID, a.Partition).IsQueueTooFull(a.Topic.ID, a.Size())
 }
 
 // Congested reports whether the queue of a partition's shard is too full for a large batch of that topic.

@@ -115,6 +115,9 @@ const (
 	FlagExcessHeaders = format.FlagExcessHeaders
 	// MaxReplFlags is the largest value of replication_flags.
 	MaxReplFlags = format.MaxReplFlags
+	// ContinuesPublish, in Record.ReplFlags, says that the record holds the next messages of the same publish as the
+	// record before it.
+	ContinuesPublish = format.ContinuesPublish
 )
 
 // Record is one message, batch of messages, ledger event or metadata mutation as stored in a log.

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -23,6 +24,20 @@ type Limits struct {
 	ExcessHeaders bool
 }
 
+// Adopted is a batch that Adopt has made, with what it noticed in the messages.
+type Adopted struct {
+	Batch []byte
+	// Body holds the messages as their producer encoded them, decompressed. It aliases an argument of Adopt.
+	Body []byte
+	// HasExcessHeaders is set if some message has more headers than native clients accept. The excess is then stored
+	// where only Kafka consumers get it; see excess.go.
+	HasExcessHeaders bool
+	// HasScheduleHeaders is set if some message has one of the headers in schedule.go.
+	HasScheduleHeaders bool
+	// HeadersVary is set unless all messages have the same list of headers.
+	HeadersVary bool
+}
+
 // Adopt makes a batch of a body that a Kafka producer encoded. value holds HeaderLen bytes of any content, which are
 // overwritten, and then the body. The caller sets Codec, Count and BaseTimeMs in h, and Adopt derives the rest. It sets
 // h.RawLen to the bytes that it decompressed even if it fails.
@@ -30,20 +45,18 @@ type Limits struct {
 // bodySum is the body's CRC-32C, which the caller has verified. The batch's checksum is derived from it, so a body that
 // changes in memory afterward does not get a valid one.
 //
-// The result passes ValidateStored. It is value itself unless a message has a tag or excess headers; folded reports the
-// latter. *scratch is grown for decompression.
-func Adopt(
-	value []byte, bodySum uint32, h *Header, limits Limits, scratch *[]byte,
-) (_ []byte, folded bool, err error) {
+// The batch passes ValidateStored. It is value itself unless a message has a tag or excess headers. *scratch is grown
+// for decompression.
+func Adopt(value []byte, bodySum uint32, h *Header, limits Limits, scratch *[]byte) (_ Adopted, err error) {
 	switch {
 	case !h.Codec.Readable():
-		return nil, false, fmt.Errorf("%w: %v is unknown", ErrCompression, h.Codec)
+		return Adopted{}, fmt.Errorf("%w: %v is unknown", ErrCompression, h.Codec)
 	case h.Count <= 0:
-		return nil, false, invalid("the message count is %d", h.Count)
+		return Adopted{}, invalid("the message count is %d", h.Count)
 	case h.Count > MaxCount:
-		return nil, false, overLimit("the batch's message count", h.Count, MaxCount)
+		return Adopted{}, overLimit("the batch's message count", h.Count, MaxCount)
 	case len(value) > MaxLen:
-		return nil, false, overLimit("the batch's size in bytes", len(value), MaxLen)
+		return Adopted{}, overLimit("the batch's size in bytes", len(value), MaxLen)
 	}
 	body := value[HeaderLen:]
 	if h.Codec == Zstd {
@@ -51,31 +64,33 @@ func Adopt(
 	}
 	if h.Codec != None {
 		if body, err = h.inflateForeign(body, min(limits.RawLen, MaxRawLen), scratch); err != nil {
-			return nil, false, err
+			return Adopted{}, err
 		}
 	}
 	h.RawLen = len(body)
-	tags, excess, err := h.derive(body, limits)
+	a := Adopted{Body: body}
+	tags, err := h.derive(&a, limits)
 	if err != nil {
-		return nil, false, err
+		return Adopted{}, err
 	}
-	if excess {
-		rebuilt, err := foldBatch(body, h)
+	if a.HasExcessHeaders {
+		a.Batch, err = foldBatch(body, h)
 		// The rebuilt batch has a new checksum, so its source must still be intact.
 		if err == nil && crc32.Checksum(value[HeaderLen:], castagnoli) != bodySum {
-			return nil, false, invalid("checksum mismatch: the body has changed in the broker's memory")
+			return Adopted{}, invalid("checksum mismatch: the body has changed in the broker's memory")
 		}
-		return rebuilt, err == nil, err
+		return a, err
 	}
 	h.TagsLen = tags.len()
 	if h.TagsLen > 0 {
 		if n := max(len(value), HeaderLen+h.RawLen) + h.TagsLen; n > MaxLen {
-			return nil, false, overLimit("the batch's size in bytes with its tags", n, MaxLen)
+			return Adopted{}, overLimit("the batch's size in bytes with its tags", n, MaxLen)
 		}
 		value = slices.Concat(value[:HeaderLen], tags.index, tags.entries, value[HeaderLen:])
 	}
 	h.sealWith(value, bodySum)
-	return value, false, nil
+	a.Batch = value
+	return a, nil
 }
 
 // inflateForeign decompresses a Kafka producer's body, and sets h.RawLen to the bytes that this took.
@@ -99,48 +114,67 @@ func (h *Header) inflateForeign(body []byte, limit int, scratch *[]byte) (raw []
 	return raw, nil
 }
 
-// derive checks the messages of body, sets PayloadLen and MaxTimeMs, and returns the tags section.
-// excess reports that some headers have to be folded.
-func (h *Header) derive(body []byte, limits Limits) (tags tagWriter, excess bool, err error) {
+// derive checks the messages of a.Body, sets PayloadLen, MaxTimeMs and a's findings, and returns the tags section.
+func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 	var m Message
-	maxKey := limits.KeyLen
+	var checked Headers // the previous message's, which the next one often repeats
+	var tag []byte
+	body, maxKey := a.Body, min(limits.KeyLen, MaxKeyLen)
 	h.PayloadLen = 0
 	for i := 0; i < h.Count; {
 		n, index := decodeMessage(body, h, &m)
 		if n == 0 || index != int64(i) {
-			return tags, false, invalid("message %d of %d, at byte %d of the body, is missing or malformed",
+			return tags, invalid("message %d of %d, at byte %d of the body, is missing or malformed",
 				i, h.Count, h.RawLen-len(body))
 		}
 		if len(m.Key) > maxKey {
-			return tags, false, fmt.Errorf("message %d: %w: it has %d bytes, and the topic's max_key_bytes is %d",
+			return tags, fmt.Errorf("message %d: %w: it has %d bytes, and the topic's max_key_bytes is %d",
 				i, ErrKeyTooLong, len(m.Key), maxKey)
 		}
-		tag, err := m.check(MaxKeyLen, unboundedHeaders)
-		if err != nil {
-			return tags, false, fmt.Errorf("message %d: %w", i, err)
+		repeats := bytes.Equal(m.Headers, checked)
+		if !repeats {
+			checked, a.HeadersVary = m.Headers, i > 0
+			tag, err = a.checkHeaders(m.Headers, limits)
 		}
-		if err := m.Headers.checkLimits(); err != nil {
-			if excess = true; !limits.ExcessHeaders {
-				return tags, false, fmt.Errorf("message %d: %w until feature level 3 is finalized", i, err)
-			}
+		if err == nil {
+			err = m.checkSize(tag)
+		}
+		if err != nil {
+			return tags, fmt.Errorf("message %d: %w", i, err)
 		}
 		if tag != nil && tags.index == nil {
 			tags.index = make([]byte, i, h.Count)
 		}
 		if tags.index != nil && !tags.add(tag, MaxRawLen) {
-			return tags, false, overLimit("the number of distinct tags", MaxTags+1, MaxTags)
+			return tags, overLimit("the number of distinct tags", MaxTags+1, MaxTags)
 		}
 		if i == 0 || m.TimeMs > h.MaxTimeMs {
 			h.MaxTimeMs = m.TimeMs
 		}
 		h.PayloadLen += len(m.Key) + len(m.Value)
 		body, i = body[n:], i+1
-		if tags.index == nil && len(m.Headers) == 0 { // the next messages probably have no headers either
-			body, i = h.skimMessages(body, i, min(maxKey, MaxKeyLen))
+		if tags.index == nil && repeats { // the next messages probably have these headers too
+			body, i = h.skimMessages(body, i, maxKey, m.Headers)
 		}
 	}
 	if len(body) != 0 {
-		return tags, false, invalid("count is %d, but %d bytes follow that many messages", h.Count, len(body))
+		return tags, invalid("count is %d, but %d bytes follow that many messages", h.Count, len(body))
 	}
-	return tags, excess, nil
+	return tags, nil
+}
+
+// checkHeaders checks one message's headers, notes in a what they have, and returns the message's tag.
+func (a *Adopted) checkHeaders(headers Headers, limits Limits) (tag []byte, err error) {
+	found, err := headers.check(unboundedHeaders)
+	if err != nil {
+		return nil, err
+	}
+	a.HasScheduleHeaders = a.HasScheduleHeaders || found.hasScheduleHeader
+	if err := headers.checkLimits(); err != nil {
+		if !limits.ExcessHeaders {
+			return nil, fmt.Errorf("%w until feature level 3 is finalized", err)
+		}
+		a.HasExcessHeaders = true
+	}
+	return found.tag, nil
 }

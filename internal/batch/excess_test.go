@@ -15,7 +15,9 @@ func adoptHeaders(headers Headers, allow bool) (value []byte, folded bool, err e
 	var b Builder
 	b.Add(&Message{Value: []byte("v"), Headers: headers})
 	h, body := b.Body()
-	return Adopt(append(make([]byte, HeaderLen), body...), crc32.Checksum(body, castagnoli), &h, Limits{ExcessHeaders: allow}, nil)
+	value = append(make([]byte, HeaderLen), body...)
+	a, err := Adopt(value, crc32.Checksum(body, castagnoli), &h, Limits{ExcessHeaders: allow}, nil)
+	return a.Batch, a.HasExcessHeaders, err
 }
 
 func TestAdopt_FoldsExcessHeadersReversibly(t *testing.T) {
@@ -49,8 +51,8 @@ func TestAdopt_FoldsExcessHeadersReversibly(t *testing.T) {
 		for name, value := range m.Headers.All() {
 			visible = visible.With(nil, string(name), value)
 		}
-		if tag, err := visible.check(boundedHeaders); err != nil || string(tag) != "eu" {
-			t.Errorf("seed %d: native clients see the tag %q, %v", seed, tag, err)
+		if found, err := visible.check(boundedHeaders); err != nil || string(found.tag) != "eu" {
+			t.Errorf("seed %d: native clients see the tag %q, %v", seed, found.tag, err)
 		}
 		if !bytes.Equal(m.Headers.Unfold(), sent) {
 			t.Errorf("seed %d: the headers do not unfold to what was sent", seed)

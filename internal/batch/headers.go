@@ -12,15 +12,8 @@ const (
 	IDHeader  = "mortarmq-id"
 )
 
-// Headers that the broker adds.
-const (
-	// KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
-	KeyHeader = "mortarmq-key"
-	// DelayHeader holds, in the dead letter of an undecided transaction, the message's delay in decimal milliseconds.
-	DelayHeader = "mortarmq-delay-ms"
-	// DueHeader tells Kafka consumers when a delayed message is due, in decimal Unix milliseconds.
-	DueHeader = "mortarmq-due-ms"
-)
+// KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
+const KeyHeader = "mortarmq-key"
 
 // Headers is a message's encoded header list, beginning with its count. It is empty if the message has no headers.
 type Headers []byte
@@ -83,10 +76,21 @@ func (h Headers) checkLimits() error {
 	return nil
 }
 
-// check verifies a list that is not empty and returns its tag.
-func (h Headers) check(form headerForm) (tag []byte, err error) {
-	if err := h.checkLimits(); err != nil && form == boundedHeaders {
-		return nil, err
+// headerFindings is what a check of a header list has noticed.
+type headerFindings struct {
+	tag               []byte
+	hasScheduleHeader bool
+}
+
+// check verifies a list.
+func (h Headers) check(form headerForm) (found headerFindings, err error) {
+	if len(h) == 0 {
+		return found, nil
+	}
+	if form == boundedHeaders {
+		if err := h.checkLimits(); err != nil {
+			return found, err
+		}
 	}
 	count, off := readVarint(h, 0)
 	var name, value, id []byte
@@ -97,23 +101,25 @@ func (h Headers) check(form headerForm) (tag []byte, err error) {
 		case off < 0 || name == nil:
 			err = invalid("header %d is malformed", i)
 		case string(name) == TagHeader:
-			tag, err = value, checkReserved("tag", tag, value, MaxTagLen)
+			found.tag, err = value, checkReserved("tag", found.tag, value, MaxTagLen)
 		case string(name) == IDHeader:
 			id, err = value, checkReserved("id", id, value, MaxIDLen)
+		case isScheduleHeader(name):
+			found.hasScheduleHeader = true
 		case !utf8.Valid(name):
 			err = invalid("the name of header %d is not UTF-8", i)
 		}
 		if err != nil {
-			return nil, err
+			return found, err
 		}
 	}
 	if form == foldedHeaders && count >= 0 && off > 0 && off < len(h) {
-		return tag, checkExcess(h[off:], count)
+		return found, checkExcess(h[off:], count)
 	}
 	if count <= 0 || off != len(h) {
-		return nil, invalid("the header count %d does not match the headers", count)
+		return found, invalid("the header count %d does not match the headers", count)
 	}
-	return tag, nil
+	return found, nil
 }
 
 func checkReserved(what string, previous, value []byte, limit int) error {

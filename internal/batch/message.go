@@ -35,16 +35,20 @@ func (m *Message) check(maxKey int, form headerForm) (tag []byte, err error) {
 	if len(m.Key) > maxKey {
 		return nil, overLimit("the key's size in bytes", len(m.Key), maxKey)
 	}
-	if len(m.Headers) > 0 {
-		if tag, err = m.Headers.check(form); err != nil {
-			return nil, err
-		}
+	found, err := m.Headers.check(form)
+	if err != nil {
+		return nil, err
 	}
+	return found.tag, m.checkSize(found.tag)
+}
+
+// checkSize returns an error if a message with the given tag is too large.
+func (m *Message) checkSize(tag []byte) error {
 	// The tag counts twice because the tags section repeats it. A long key counts as the header that it becomes in a dead letter.
 	if n := len(m.Value) + len(m.Headers) + len(tag) + max(len(m.Key)-protocol.MaxKeyLen, 0); n > protocol.MaxValueLen {
-		return nil, overLimit("the size in bytes of value and headers", n, protocol.MaxValueLen)
+		return overLimit("the size in bytes of value and headers", n, protocol.MaxValueLen)
 	}
-	return tag, nil
+	return nil
 }
 
 // NextMessage decodes the message at the start of body into m and returns its length, or 0 if body is empty or malformed.

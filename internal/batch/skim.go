@@ -2,20 +2,21 @@ package batch
 
 import "encoding/binary"
 
-// skimMessages is the fast path of derive. Beginning with message index, it passes over valid messages that have no
-// headers and whose varints are small, and adds them to PayloadLen and MaxTimeMs. It returns the rest of body and the
-// index of the message there. It refuses nothing: whatever it stops at is left to the general decoder.
+// skimMessages is the fast path of derive. Beginning with message index, it passes over valid messages that have
+// exactly the given headers and whose varints are small, and adds them to PayloadLen and MaxTimeMs. It returns the rest
+// of body and the index of the message there. It refuses nothing: whatever it stops at is left to the general decoder.
 //
-// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen.
-func (h *Header) skimMessages(body []byte, index, maxKey int) (rest []byte, next int) {
+// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen. headers is empty or a valid list.
+func (h *Header) skimMessages(body []byte, index, maxKey int, headers Headers) (rest []byte, next int) {
 	// Varints are loaded as words, which may reach beyond the message. Up to the key, no load ends after maxPrefix.
 	const word, maxPrefix = 4, 3 + 1 + 3 + 3 + 4
 	le := binary.LittleEndian
 	payload, latest := h.PayloadLen, h.MaxTimeMs
+	headersLen := max(len(headers), 1) // no headers are encoded as a count of 0
 	for ; index < h.Count && len(body) >= maxPrefix; index++ {
 		length, off := smallVarint(le.Uint32(body))
 		end := off + length
-		if length <= 0 || end+word > len(body) || body[off] != 0 || body[end-1] != 0 { // attributes, header count
+		if length <= 0 || end+word > len(body) || body[off] != 0 { // attributes
 			break
 		}
 		delta, n := smallVarint(le.Uint32(body[off+1:]))
@@ -32,7 +33,14 @@ func (h *Header) skimMessages(body []byte, index, maxKey int) (rest []byte, next
 		}
 		// A message with a small length is far below protocol.MaxValueLen.
 		valueLen, n := smallVarint(le.Uint32(body[off:]))
-		if valueLen < 0 || off+n+valueLen+1 != end {
+		if valueLen < 0 || off+n+valueLen+headersLen != end {
+			break
+		}
+		if len(headers) == 0 {
+			if body[end-1] != 0 {
+				break
+			}
+		} else if string(body[end-headersLen:end]) != string(headers) {
 			break
 		}
 		payload += keyLen + valueLen

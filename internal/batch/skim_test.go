@@ -25,7 +25,8 @@ func TestSmallVarint_AgreesWithReadVarintOnEveryInput(t *testing.T) {
 func oneOf[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
 // mutatedMessage encodes a message whose fields lie around the bounds of the fast path, and sometimes damages it.
-func mutatedMessage(rng *rand.Rand, index int) []byte {
+// It usually has the given headers.
+func mutatedMessage(rng *rand.Rand, index int, headers Headers) []byte {
 	field := func() []byte {
 		if rng.IntN(100) == 0 {
 			return make([]byte, oneOf(rng, 8191, 8192, MaxKeyLen, MaxKeyLen+1))
@@ -46,29 +47,38 @@ func mutatedMessage(rng *rand.Rand, index int) []byte {
 	}
 	b := binary.AppendVarint([]byte{0}, oneOf[int64](rng, 0, 1, 63, 64, 8191, 8192, 1<<20-1, 1<<20, -1))
 	b = appendBytes(appendBytes(binary.AppendVarint(b, int64(index)), field()), field())
-	if rng.IntN(10) == 0 {
+	switch n := rng.IntN(20); {
+	case n < 2:
 		b = AppendHeader(AppendHeaderCount(b, 1), "name", field())
-	} else {
+	case n == 2, headers == nil:
 		b = append(b, 0)
+	default:
+		b = append(b, headers...)
 	}
 	return mutate(appendBytes(nil, mutate(b)))
 }
 
 func TestSkimMessages_PassesOnlyWhatTheGeneralDecoderAccepts(t *testing.T) {
+	checkSkimming(t, nil)
+	checkSkimming(t, Headers(nil).With(nil, "name", []byte{0}))
+}
+
+func checkSkimming(t *testing.T, headers Headers) {
 	rng, skimmed := rand.New(rand.NewPCG(3, 4)), 0
 	for range 100_000 {
 		first, maxKey := oneOf(rng, 1, 62, 8190), oneOf(rng, 0, 63, MaxKeyLen, MaxKeyLen)
 		var body []byte
 		for i := range 1 + rng.IntN(4) {
-			body = append(body, mutatedMessage(rng, first+i)...)
+			body = append(body, mutatedMessage(rng, first+i, headers)...)
 		}
 		got := Header{Count: first + rng.IntN(6), BaseTimeMs: oneOf[int64](rng, -1, 1e12, math.MaxInt64), MaxTimeMs: 9}
 		want := got
-		rest, next := got.skimMessages(slices.Clip(body), first, maxKey)
+		rest, next := got.skimMessages(slices.Clip(body), first, maxKey, headers)
 		for i := first; i < next; i++ {
 			var m Message
 			n, index := decodeAny(body, &want, &m)
-			if _, err := m.check(maxKey, unboundedHeaders); err != nil || n == 0 || index != int64(i) || m.Headers != nil {
+			_, err := m.check(maxKey, unboundedHeaders)
+			if err != nil || n == 0 || index != int64(i) || !slices.Equal(m.Headers, headers) {
 				t.Fatalf("message %d was passed: %x", i, body)
 			}
 			want.PayloadLen += len(m.Key) + len(m.Value)

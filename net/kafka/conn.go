@@ -284,6 +284,11 @@ func (c *conn) reserveMemory(size int, kind budgetKind, bytes int) (reservation,
 		}
 		kind, bytes = forSmallRequests, size
 	}
+	return c.awaitMemory(kind, bytes)
+}
+
+// awaitMemory reserves bytes in a budget. While it waits for them, the connection is not read.
+func (c *conn) awaitMemory(kind budgetKind, bytes int) (reservation, error) {
 	held := reservation{account: c.accounts[kind]}
 	if held.resize(bytes) {
 		return held, nil

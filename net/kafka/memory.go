@@ -22,6 +22,9 @@ const (
 	// requests of ordinary size.
 	hugeRequestBytes  = 2 << 20
 	hugeRequestBudget = 2 * maxProduceBytes
+	// splitBudget is for the parts of batches whose messages are due at different times. It is separate because a
+	// request waits for it while it holds memory of its own budget.
+	splitBudget = 64 << 20
 	// decodedRequestBudget is for requests other than Produce that are larger than maxSmallRequestBytes. Each reserves
 	// decodedSizeFactor times its size, because its decoded structs can be that much larger than its encoding. The
 	// budget is also for smaller requests that concern many partitions; see growRequestMemory.
@@ -65,6 +68,7 @@ const (
 	forSmallRequests budgetKind = iota
 	forProduce
 	forHugeRequests
+	forSplitBatches
 	forDecodedRequests
 	forLogin
 	forFetch
@@ -89,6 +93,7 @@ func newMemoryBudgets(pool *budget.Pool) *memoryBudgets {
 			forSmallRequests:   open("kafka_small_requests", budget.Priority, smallRequestBudget, requestReserve),
 			forProduce:         open("kafka_produce", budget.Elastic, produceBudget, requestReserve),
 			forHugeRequests:    open("kafka_huge_produce", budget.Elastic, hugeRequestBudget, 0),
+			forSplitBatches:    open("kafka_split_batches", budget.Elastic, splitBudget, requestReserve),
 			forDecodedRequests: open("kafka_other_requests", budget.Priority, decodedRequestBudget, 0),
 			forLogin:           open("kafka_logins", budget.Fixed, loginBudget, 0),
 			forFetch:           open("kafka_fetch", budget.Elastic, fetchBudget, fetchReserve),

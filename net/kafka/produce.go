@@ -82,9 +82,13 @@ type producedBatch struct {
 	usesAppendTime bool
 	// txnCaller identifies the producer to the transaction coordinator. It is nil unless the batch is transactional.
 	txnCaller *kafkatxn.Caller
-	// errorCode and errorMessage are set if the batch was refused before it reached the engine.
-	errorCode    int16
-	errorMessage string
+	// split is nil unless the batch's messages are due at different times.
+	split *splitBatch
+	// errorCode and errorMessage are set if the batch was refused before it reached the engine. invalidRecord is set if
+	// one record is to blame.
+	errorCode     int16
+	errorMessage  string
+	invalidRecord *record.ScheduleError
 }
 
 func (c *conn) readProduce(h requestHeader, size int) (err error) {
@@ -219,9 +223,14 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	if r.acks == acksAll {
 		b.Durability = protocol.DurabilityQuorum
 	}
+	b.Sink = r
+	if b.split != nil {
+		if b.errorCode, b.errorMessage = b.split.makeParts(r, b); b.errorCode != 0 {
+			return
+		}
+	}
 	for !c.ensureIngress().Admits(&b.Append) && c.pauseReading(congestionPause) == nil {
 	}
-	b.Sink = r
 	r.unfinishedBatchCount.Add(1)
 	in := c.ensureIngress()
 	in.Backdate(time.Since(r.admittedAt))
@@ -262,7 +271,8 @@ func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) 
 }
 
 // convertRecords verifies b.records and converts them to the stored format. The topic's limits on batch size and
-// timestamps do not apply to an imported batch, because the source cluster has already accepted it.
+// timestamps do not apply to an imported batch, because the source cluster has already accepted it. Nor do its headers
+// delay it.
 func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
 	b.wireBytes, b.records = len(records), nil
@@ -304,6 +314,11 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	}
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
 		return err
+	}
+	if p.HasScheduleHeaders {
+		if err := c.scheduleBatch(b, &p); err != nil {
+			return err
+		}
 	}
 	b.Batch, b.Transactional, b.usesAppendTime = p.Batch, p.Transactional, usesAppendTime(t)
 	if flagged {
@@ -383,6 +398,11 @@ func (r *pendingProduce) buildResponse() (resp *produceResponse, ok bool) {
 			counters.refusals.Note(b.Code, b.errorMessage)
 			if b.errorMessage != "" {
 				out.ErrorMessage = &b.errorMessage
+			}
+			if b.invalidRecord != nil {
+				out.ErrorRecords = []kmsg.ProduceResponseTopicPartitionErrorRecord{
+					{RelativeOffset: int32(b.invalidRecord.Index), ErrorMessage: &b.errorMessage},
+				}
 			}
 		}
 		resp.add(b.topic, out)

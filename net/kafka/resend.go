@@ -11,22 +11,22 @@ import (
 
 // confirmResend checks a batch that its shard treated as a duplicate. It returns 0 if the batch matches one of the
 // producer's last five, and otherwise an error code. Producer state that was loaded from a snapshot does not say where
-// batches begin, so confirmResend reads up to six records from the log to find out.
+// batches begin, so confirmResend reads up to six batches from the log to find out.
 func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 	spans, left := b.Doubt.Spans, b.Doubt.Batches
 	for _, span := range spans {
 		for next := max(span.First, b.First); next <= span.Last; {
-			stored, code := lookUpBatch(e, b.Topic, b.Partition, next)
+			stored, code := lookUpBatch(e, b, next, span.Last)
 			if code == api.ErrOffsetOutOfRange { // retention removed the records, so each span counts as one batch
-				stored.first, stored.last = span.First, span.Last
+				stored.First, stored.Last = span.First, span.Last
 			} else if code != 0 {
 				return code
 			}
-			differs := next == b.First && (stored.first != b.First || stored.last != b.First+uint64(b.messageCount)-1)
+			differs := next == b.First && (stored.First != b.First || stored.Last != b.First+uint64(b.messageCount)-1)
 			if left--; differs || left < 0 {
 				return api.ErrOutOfOrderSequenceNumber
 			}
-			next = stored.last + 1
+			next = stored.Last + 1
 		}
 	}
 	return 0
@@ -36,22 +36,33 @@ func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 // original. If the original cannot be read, it is the time of the partition's last record.
 func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
 	if b.Resent {
-		if stored, code := lookUpBatch(e, b.Topic, b.Partition, b.First); code == 0 {
-			return stored.timeMs
+		if stored, code := lookUpBatch(e, b, b.First, b.First); code == 0 {
+			return stored.TimeMs
 		}
 	}
 	return b.TimeMs
 }
 
-// storedBatchBounds holds the first and last sequence of a stored record, and its timestamp.
-type storedBatchBounds struct{ first, last, timeMs uint64 }
+// lookUpReadBytes is how much lookUpBatch reads at once.
+const lookUpReadBytes = 64 << 10
 
-// lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.
-func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatchBounds, int16) {
+// lookUpBatch finds the batch that holds a committed sequence of b's partition. It looks for further parts of that
+// batch up to the sequence limit. Any goroutine may call it.
+func lookUpBatch(e *engine.Engine, b *producedBatch, sequence, limit uint64) (stored record.Bounds, code int16) {
+	for ; code == 0 && !stored.Complete && sequence <= limit; sequence = stored.Last + 1 {
+		code = readRecords(e, b.Topic, b.Partition, sequence, stored.Extend)
+	}
+	return stored, code
+}
+
+// readRecords passes some records to visit, which borrows them. The first one holds the given committed sequence.
+func readRecords(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64, visit func([]byte)) int16 {
 	var done engineWaitGroup
 	done.Add(1)
-	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
-	r.Uncommitted = true
+	r := engine.Read{
+		Topic: t, Partition: partition, From: sequence, MaxBytes: lookUpReadBytes, Wait: time.Second,
+		Uncommitted: true, Sink: &done,
+	}
 	in := e.NewIngress()
 	in.Read(&r)
 	if in.Flush() {
@@ -61,12 +72,12 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	defer r.Release()
 	switch {
 	case r.Code != 0:
-		return storedBatchBounds{}, readErrorCode(r.Code)
+		return readErrorCode(r.Code)
 	case r.Extent.Dense > sequence, r.Result.Start > sequence:
-		return storedBatchBounds{}, api.ErrOffsetOutOfRange
+		return api.ErrOffsetOutOfRange
 	case len(r.Records) == 0:
-		return storedBatchBounds{}, api.ErrRequestTimedOut
+		return api.ErrRequestTimedOut
 	}
-	first, last, timeMs := record.FirstRecordBounds(r.Records)
-	return storedBatchBounds{first, last, timeMs}, 0
+	visit(r.Records)
+	return 0
 }

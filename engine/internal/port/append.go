@@ -2,6 +2,7 @@ package port
 
 import (
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -14,6 +15,11 @@ type Append struct {
 	// Batch is a validated batch. If Batch is nil and Import.Gap is 0, the append is only a query: nothing is stored,
 	// and the engine fills in Committed and Last.
 	Batch []byte
+	// Schedule delays all messages of Batch.
+	Schedule Schedule
+	// Parts, unless empty, holds the messages of Batch again, in order, as batches with a schedule each. They are
+	// stored in its place, all or none, and count as one batch for deduplication. An import has no parts.
+	Parts []BatchPart
 	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
 	// and always waits for a quorum.
 	Import Import
@@ -50,6 +56,26 @@ type Append struct {
 	Code      protocol.ErrorCode
 	Text      string
 	Uncertain bool
+}
+
+// Size returns the bytes of the batches that a stores.
+func (a *Append) Size() (n int) {
+	if len(a.Parts) == 0 {
+		return len(a.Batch)
+	}
+	for i := range a.Parts {
+		n += len(a.Parts[i].Batch)
+	}
+	return n
+}
+
+// Schedule says when messages are due. The zero value means at once. A compacted topic allows no other.
+type Schedule = batch.Schedule
+
+// BatchPart is a validated batch of consecutive messages of an Append that are due at the same time.
+type BatchPart struct {
+	Batch    []byte
+	Schedule Schedule
 }
 
 // Import gives the position and time of a batch, or of a gap, that is copied from Kafka. Only a topic whose import is

@@ -375,7 +375,23 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	if mutant.Is("batch-replayed-as-one") {
 		count = 1
 	}
-	d.recordRun(w, key, sequenceRun{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
+	next := sequenceRun{r.ProducerSeq, r.Sequence, count}
+	// A batch that is stored in parts must be one run, as on the leader, because its producer resends it whole.
+	if w != nil && r.ReplFlags&wal.ContinuesPublish != 0 && w.tryExtendLastRun(next) {
+		return
+	}
+	d.recordRun(w, key, next, r.Flags&wal.FlagBatch != 0, nil)
+}
+
+// tryExtendLastRun adds next to the newest run if it continues that run, and reports whether it did.
+func (w *Window) tryExtendLastRun(next sequenceRun) bool {
+	last := &w.sequenceRuns[len(w.sequenceRuns)-1]
+	if !last.continuesWith(next) {
+		return false
+	}
+	last.count += next.count
+	w.lastProducerSeq = last.lastProducerSeq()
+	return true
 }
 
 // Snapshot encodes the committed part of every window. committed returns a partition's last committed sequence. The

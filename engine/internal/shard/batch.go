@@ -84,6 +84,7 @@ func (s *Shard) AddAppend(b *Batch, a *port.Append) {
 	r := pubRequest{
 		appendReq: a, op: protocol.OpPubBatch, topic: a.Topic.ID, incarnation: a.Topic.Incarnation,
 		partition: a.Partition, producerID: a.Producer.ID, durability: a.Durability, zeroCopyIndex: -1,
+		delayMs: a.Schedule.DelayMs, dueMs: a.Schedule.DueMs,
 	}
 	if r.durability == protocol.DurabilityTopic {
 		r.durability = a.Topic.Durability
@@ -93,7 +94,7 @@ func (s *Shard) AddAppend(b *Batch, a *port.Append) {
 	} else {
 		r.messageCount = a.Import.Gap
 	}
-	s.enqueue(b, &r, len(a.Batch))
+	s.enqueue(b, &r, a.Size())
 }
 
 // enqueue adds the request r to b, and submits b to the shard if b is full. size is the length of the request's key

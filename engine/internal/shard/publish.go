@@ -295,7 +295,13 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if r.redriven {
 		s.scratchRecord.Flags |= wal.FlagRedriven
 	}
-	if err := s.journal.AppendVerified(part.stream, &s.scratchRecord); err != nil {
+	var err error
+	if r.appendReq != nil && len(r.appendReq.Parts) > 0 {
+		err = s.partAppender.appendParts(s.journal, part, &s.scratchRecord, r.appendReq.Parts)
+	} else {
+		err = s.journal.AppendVerified(part.stream, &s.scratchRecord)
+	}
+	if err != nil {
 		if errors.Is(err, wal.ErrRecordTooLarge) {
 			s.refusePublish(r, protocol.CodeInternal, err.Error())
 			b.releasePayload(r)

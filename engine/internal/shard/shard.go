@@ -169,6 +169,7 @@ type Shard struct {
 	clientsToFlush    []port.Client       // clients with responses to flush
 	scratchFrame      []byte
 	scratchRecord     wal.Record
+	partAppender      partAppender
 	nowMs             uint64 // wall-clock time at which appendBacklogs last began
 }
 

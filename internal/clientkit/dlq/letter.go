@@ -110,10 +110,12 @@ func (f *Filter) MatchRedrive(l *Letter) bool {
 }
 
 // record returns the message to republish, for onlyGroup unless that is "". That of an undecided transaction has yet
-// to serve its delay.
+// to serve its delay. Any other loses the headers that delayed it, or a Kafka client's copy would wait again.
 func (l *Letter) record(onlyGroup string) client.Record {
 	r := client.Record{Key: l.Key, Value: l.Value, Properties: addressedTo(l.Properties, onlyGroup), Redriven: true}
-	if text, ok := l.Properties.Header(batch.DelayHeader); ok && l.Envelope.Reason == deadletter.ReasonUndecided {
+	if l.Envelope.Reason != deadletter.ReasonUndecided {
+		r.Properties.Headers = without(without(r.Properties.Headers, batch.DelayHeader), batch.DeliverAtHeader)
+	} else if text, ok := l.Properties.Header(batch.DelayHeader); ok {
 		if ms, err := strconv.ParseUint(string(text), 10, 32); err == nil {
 			r.Delay = time.Duration(ms) * time.Millisecond
 		}

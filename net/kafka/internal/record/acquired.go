@@ -29,6 +29,7 @@ type ShareFetchEncoder struct {
 	firstSequence     wal.Sequence
 	batchEpochAndTime epochAndAppendTime
 	compressor        compressor
+	headerScratch     []byte
 }
 
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
@@ -45,6 +46,10 @@ func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
 		m.TimeMs = s.StoredAtMs
 	}
 	m.Headers = m.Headers.Unfold()
+	if m.Headers.RequestsDelay() { // the wait is over, so a copy of the message must not repeat it
+		m.Headers = m.Headers.ReplaceSchedule(e.headerScratch, nil)
+		e.headerScratch = m.Headers
+	}
 	seq := wal.Sequence(s.Sequence)
 	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.batchEpochAndTime ||
 		!e.builder.Add(&m) {

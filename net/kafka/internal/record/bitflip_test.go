@@ -24,11 +24,11 @@ func TestAdopt_ABitFlippedAfterVerificationGetsNoValidChecksum(t *testing.T) {
 	for _, flip := range []byte{0, 1} {
 		value := slices.Concat(make([]byte, batch.HeaderLen), body)
 		value[len(value)-2] ^= flip
-		adopted, _, err := batch.Adopt(value, verified, &h, limits, nil)
+		adopted, err := batch.Adopt(value, verified, &h, limits, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := batch.ValidateStored(adopted, nil); (err == nil) != (flip == 0) {
+		if _, err := batch.ValidateStored(adopted.Batch, nil); (err == nil) != (flip == 0) {
 			t.Errorf("with the bits %#x flipped, validation returned %v", flip, err)
 		}
 	}

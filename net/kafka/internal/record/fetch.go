@@ -161,7 +161,8 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 			m.Headers = m.Headers.Unfold()
 		}
 		if due != nil {
-			m.Headers = m.Headers.With(e.headerScratch, batch.DueHeader, due)
+			// A copy of the message must not wait for its whole delay again, so the due time replaces the request.
+			m.Headers = m.Headers.ReplaceSchedule(e.headerScratch, due)
 			e.headerScratch = m.Headers
 		}
 		// Retention leaves gaps in the sequences around delayed messages. The builder needs consecutive sequences, so a

@@ -52,16 +52,13 @@ type Producer struct {
 
 // ProducedBatch is a batch from a Produce request.
 type ProducedBatch struct {
-	// Batch is in the stored format.
-	Batch []byte
+	// Adopted has the batch in the stored format. A sparse batch sets nothing else in it.
+	batch.Adopted
 	batch.Header
 	Producer      Producer
 	Transactional bool
 	// HasAppendTime is set if the batch's header has the timestamp type LogAppendTime.
 	HasAppendTime bool
-	// HasExcessHeaders is set if some message has more headers than native clients accept. The excess is then stored
-	// where only Kafka consumers get it; see package batch.
-	HasExcessHeaders bool
 }
 
 // IsCompressed reports whether the Kafka batch in records is compressed.
@@ -127,6 +124,6 @@ func (p *ProducedBatch) verifyAndConvert(
 		p.Batch, p.Holes = records[headerLen-batch.HeaderLen:], int(lastDelta)+1-p.Count
 		return batch.AdoptSparse(p.Batch, bodySum, &p.Header, limits, scratch)
 	}
-	p.Batch, p.HasExcessHeaders, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
+	p.Adopted, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
 	return err
 }

@@ -145,14 +145,6 @@ func (d *decoder) SearchByTime(records []byte, from uint64, timeMs int64) (found
 	return found, latest, nil
 }
 
-// FirstRecordBounds returns the first sequence, the last sequence and the broker's timestamp of the first stored record
-// in records.
-func FirstRecordBounds(records []byte) (first, last, timeMs uint64) {
-	var rec wal.Record
-	wal.PeekRecord(records, &rec)
-	return uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs
-}
-
 // RecordFlags returns the record flags that say where the batch's timestamps come from and whether it
 // has excess headers.
 func (p *ProducedBatch) RecordFlags(appendTime bool) uint16 {

@@ -11,6 +11,7 @@ const explanations = {
   kafka_logins: "Requests of Kafka clients that have not logged in. When it is full, such clients are disconnected.",
   kafka_produce: "Produce requests of up to 2 MiB. When it is full, Kafka producers wait.",
   kafka_huge_produce: "Produce requests above 2 MiB. When it is full, their producers wait.",
+  kafka_split_batches: "Kafka batches that are divided by their due times. When it is full, their producers wait.",
   kafka_small_requests: "Kafka requests of up to 16 KiB. When it is full, further ones wait.",
   kafka_other_requests: "Larger Kafka requests other than Produce. When it is full, further ones wait.",
   kafka_fetch: "Records on their way to Kafka consumers. When it is full, responses shrink and then wait.",
