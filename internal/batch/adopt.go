@@ -34,7 +34,7 @@ type Adopted struct {
 	HasExcessHeaders bool
 	// HasScheduleHeaders is set if some message has one of the headers in schedule.go.
 	HasScheduleHeaders bool
-	// HeadersVary is set unless all messages have the same list of headers.
+	// HeadersVary, which is valid only then, is set unless all messages have the same list of headers.
 	HeadersVary bool
 }
 
@@ -117,8 +117,8 @@ func (h *Header) inflateForeign(body []byte, limit int, scratch *[]byte) (raw []
 // derive checks the messages of a.Body, sets PayloadLen, MaxTimeMs and a's findings, and returns the tags section.
 func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 	var m Message
-	var checked Headers // the previous message's, which the next one often repeats
-	var tag []byte
+	var checked Headers // the last list that was checked, which the next message may repeat
+	var found headerFindings
 	body, maxKey := a.Body, min(limits.KeyLen, MaxKeyLen)
 	h.PayloadLen = 0
 	for i := 0; i < h.Count; {
@@ -134,18 +134,18 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 		repeats := bytes.Equal(m.Headers, checked)
 		if !repeats {
 			checked, a.HeadersVary = m.Headers, i > 0
-			tag, err = a.checkHeaders(m.Headers, limits)
+			found, err = a.checkHeaders(m.Headers, limits)
 		}
 		if err == nil {
-			err = m.checkSize(tag)
+			err = m.checkSize(found.tag)
 		}
 		if err != nil {
 			return tags, fmt.Errorf("message %d: %w", i, err)
 		}
-		if tag != nil && tags.index == nil {
+		if found.tag != nil && tags.index == nil {
 			tags.index = make([]byte, i, h.Count)
 		}
-		if tags.index != nil && !tags.add(tag, MaxRawLen) {
+		if tags.index != nil && !tags.add(found.tag, MaxRawLen) {
 			return tags, overLimit("the number of distinct tags", MaxTags+1, MaxTags)
 		}
 		if i == 0 || m.TimeMs > h.MaxTimeMs {
@@ -153,7 +153,11 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 		}
 		h.PayloadLen += len(m.Key) + len(m.Value)
 		body, i = body[n:], i+1
-		if tags.index == nil && repeats { // the next messages probably have these headers too
+		switch { // the next messages are probably like this one
+		case tags.index != nil:
+		case !found.hasReservedName:
+			body, i = h.skimMessages(body, i, maxKey, nil)
+		case repeats:
 			body, i = h.skimMessages(body, i, maxKey, m.Headers)
 		}
 	}
@@ -163,18 +167,18 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 	return tags, nil
 }
 
-// checkHeaders checks one message's headers, notes in a what they have, and returns the message's tag.
-func (a *Adopted) checkHeaders(headers Headers, limits Limits) (tag []byte, err error) {
+// checkHeaders checks one message's headers, and notes in a what they have.
+func (a *Adopted) checkHeaders(headers Headers, limits Limits) (headerFindings, error) {
 	found, err := headers.check(unboundedHeaders)
 	if err != nil {
-		return nil, err
+		return found, err
 	}
 	a.HasScheduleHeaders = a.HasScheduleHeaders || found.hasScheduleHeader
 	if err := headers.checkLimits(); err != nil {
 		if !limits.ExcessHeaders {
-			return nil, fmt.Errorf("%w until feature level 3 is finalized", err)
+			return found, fmt.Errorf("%w until feature level 3 is finalized", err)
 		}
 		a.HasExcessHeaders = true
 	}
-	return found.tag, nil
+	return found, nil
 }

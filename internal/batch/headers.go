@@ -15,6 +15,12 @@ const (
 // KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
 const KeyHeader = "mortarmq-key"
 
+// isReservedName reports whether a header's name begins like those that mean something to the broker.
+func isReservedName(name []byte) bool {
+	const prefix = "mortarmq-"
+	return len(name) >= len(prefix) && string(name[:len(prefix)]) == prefix
+}
+
 // Headers is a message's encoded header list, beginning with its count. It is empty if the message has no headers.
 type Headers []byte
 
@@ -78,8 +84,8 @@ func (h Headers) checkLimits() error {
 
 // headerFindings is what a check of a header list has noticed.
 type headerFindings struct {
-	tag               []byte
-	hasScheduleHeader bool
+	tag                                []byte
+	hasReservedName, hasScheduleHeader bool
 }
 
 // check verifies a list.
@@ -97,6 +103,7 @@ func (h Headers) check(form headerForm) (found headerFindings, err error) {
 	for i := range count {
 		name, off = readBytes(h, off)
 		value, off = readBytes(h, off)
+		found.hasReservedName = found.hasReservedName || isReservedName(name)
 		switch {
 		case off < 0 || name == nil:
 			err = invalid("header %d is malformed", i)

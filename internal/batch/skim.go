@@ -1,18 +1,21 @@
 package batch
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"unicode/utf8"
+)
 
-// skimMessages is the fast path of derive. Beginning with message index, it passes over valid messages that have
-// exactly the given headers and whose varints are small, and adds them to PayloadLen and MaxTimeMs. It returns the rest
-// of body and the index of the message there. It refuses nothing: whatever it stops at is left to the general decoder.
+// skimMessages is the fast path of derive. Beginning with message index, it passes over valid messages whose varints
+// are small, and adds them to PayloadLen and MaxTimeMs. Their headers must equal repeated, which is a valid list. If
+// that is empty, they must have no headers or ordinary ones. It returns the rest of body and the index of the message
+// there. It refuses nothing: whatever it stops at is left to the general decoder.
 //
-// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen. headers is empty or a valid list.
-func (h *Header) skimMessages(body []byte, index, maxKey int, headers Headers) (rest []byte, next int) {
+// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen.
+func (h *Header) skimMessages(body []byte, index, maxKey int, repeated Headers) (rest []byte, next int) {
 	// Varints are loaded as words, which may reach beyond the message. Up to the key, no load ends after maxPrefix.
 	const word, maxPrefix = 4, 3 + 1 + 3 + 3 + 4
 	le := binary.LittleEndian
 	payload, latest := h.PayloadLen, h.MaxTimeMs
-	headersLen := max(len(headers), 1) // no headers are encoded as a count of 0
 	for ; index < h.Count && len(body) >= maxPrefix; index++ {
 		length, off := smallVarint(le.Uint32(body))
 		end := off + length
@@ -33,14 +36,15 @@ func (h *Header) skimMessages(body []byte, index, maxKey int, headers Headers) (
 		}
 		// A message with a small length is far below protocol.MaxValueLen.
 		valueLen, n := smallVarint(le.Uint32(body[off:]))
-		if valueLen < 0 || off+n+valueLen+headersLen != end {
+		off += n + valueLen
+		if valueLen < 0 || off >= end {
 			break
 		}
-		if len(headers) == 0 {
-			if body[end-1] != 0 {
+		if headers := Headers(body[off:end]); len(repeated) > 0 {
+			if string(headers) != string(repeated) {
 				break
 			}
-		} else if string(body[end-headersLen:end]) != string(headers) {
+		} else if string(headers) != noHeaders && !headers.areOrdinary() {
 			break
 		}
 		payload += keyLen + valueLen
@@ -49,6 +53,49 @@ func (h *Header) skimMessages(body []byte, index, maxKey int, headers Headers) (
 	}
 	h.PayloadLen, h.MaxTimeMs = payload, latest
 	return body, index
+}
+
+// noHeaders ends a message that has no headers. It is their count.
+const noHeaders = "\x00"
+
+// areOrdinary reports whether h is a valid and short list of headers whose names are ASCII and mean nothing to the
+// broker. h must not be empty.
+func (h Headers) areOrdinary() bool {
+	const longOrNegative = 0x81 // in the first byte of a varint
+	if h[0] == 0 || h[0]&longOrNegative != 0 || len(h) > MaxHeadersLen {
+		return false
+	}
+	off := 1
+	for range h[0] >> 1 {
+		if off >= len(h) || h[off]&longOrNegative != 0 {
+			return false
+		}
+		nameEnd := off + 1 + int(h[off]>>1)
+		if nameEnd >= len(h) || !isOrdinaryName(h[off+1:nameEnd]) {
+			return false
+		}
+		if h[nameEnd] <= nullLength { // the value is empty or null
+			off = nameEnd + 1
+			continue
+		}
+		if nameEnd+1 == len(h) {
+			return false
+		}
+		valueLen, valueStart := readShort(h, nameEnd)
+		if valueLen < 0 {
+			return false
+		}
+		off = valueStart + valueLen
+	}
+	return off == len(h)
+}
+
+func isOrdinaryName(name []byte) bool {
+	var bits byte
+	for _, c := range name {
+		bits |= c
+	}
+	return bits < utf8.RuneSelf && !isReservedName(name)
 }
 
 // smallVarint returns the varint that begins in the lowest byte of word, and its length. It returns -1 and 0 unless the

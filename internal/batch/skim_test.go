@@ -34,6 +34,9 @@ func mutatedMessage(rng *rand.Rand, index int, headers Headers) []byte {
 		return oneOf(rng, nil, []byte{}, []byte{1}, make([]byte, 63), make([]byte, 64), make([]byte, 100))
 	}
 	mutate := func(b []byte) []byte {
+		if len(b) == 0 {
+			return b
+		}
 		at := oneOf(rng, rng.IntN(min(len(b), 12)), rng.IntN(len(b)), len(b)-1)
 		switch rng.IntN(20) {
 		case 0, 1:
@@ -48,9 +51,14 @@ func mutatedMessage(rng *rand.Rand, index int, headers Headers) []byte {
 	b := binary.AppendVarint([]byte{0}, oneOf[int64](rng, 0, 1, 63, 64, 8191, 8192, 1<<20-1, 1<<20, -1))
 	b = appendBytes(appendBytes(binary.AppendVarint(b, int64(index)), field()), field())
 	switch n := rng.IntN(20); {
-	case n < 2:
-		b = AppendHeader(AppendHeaderCount(b, 1), "name", field())
-	case n == 2, headers == nil:
+	case n < 6:
+		count := 1 + rng.IntN(2)
+		list := AppendHeaderCount(nil, count)
+		for range count {
+			list = AppendHeader(list, oneOf(rng, "name", "name", "", "\xff", "é", DelayHeader, TagHeader), field())
+		}
+		b = append(b, mutate(list)...)
+	case n == 6, headers == nil:
 		b = append(b, 0)
 	default:
 		b = append(b, headers...)
@@ -60,12 +68,12 @@ func mutatedMessage(rng *rand.Rand, index int, headers Headers) []byte {
 
 func TestSkimMessages_PassesOnlyWhatTheGeneralDecoderAccepts(t *testing.T) {
 	checkSkimming(t, nil)
-	checkSkimming(t, Headers(nil).With(nil, "name", []byte{0}))
+	checkSkimming(t, Headers(nil).With(nil, DelayHeader, []byte{0}))
 }
 
 func checkSkimming(t *testing.T, headers Headers) {
 	rng, skimmed := rand.New(rand.NewPCG(3, 4)), 0
-	for range 100_000 {
+	for range 150_000 {
 		first, maxKey := oneOf(rng, 1, 62, 8190), oneOf(rng, 0, 63, MaxKeyLen, MaxKeyLen)
 		var body []byte
 		for i := range 1 + rng.IntN(4) {
@@ -78,7 +86,10 @@ func checkSkimming(t *testing.T, headers Headers) {
 			var m Message
 			n, index := decodeAny(body, &want, &m)
 			_, err := m.check(maxKey, unboundedHeaders)
-			if err != nil || n == 0 || index != int64(i) || !slices.Equal(m.Headers, headers) {
+			found, _ := m.Headers.check(boundedHeaders)
+			allowed := slices.Equal(m.Headers, headers) ||
+				(headers == nil && !found.hasReservedName && m.Headers.WithinLimits())
+			if err != nil || n == 0 || index != int64(i) || !allowed {
 				t.Fatalf("message %d was passed: %x", i, body)
 			}
 			want.PayloadLen += len(m.Key) + len(m.Value)

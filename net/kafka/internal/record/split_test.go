@@ -22,10 +22,16 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 				Value:  make([]byte, []int{0, 30, 2000}[random.IntN(3)]),
 				TimeMs: []int64{0, 0, 1e12, math.MinInt64 / 2}[random.IntN(4)],
 			}
-			if random.IntN(3) == 0 {
+			if seed%2 == 0 && random.IntN(3) == 0 {
 				m.Headers = m.Headers.With(nil, batch.TagHeader, fmt.Appendf(nil, "%200d", random.IntN(3)))
 			}
+			if seed%3 == 0 && random.IntN(3) == 0 {
+				m.Headers = m.Headers.With(nil, "trace", nil)
+			}
 			delay := random.Uint32N(3)
+			if random.IntN(4) > 0 && len(delays) > 0 {
+				delay = delays[len(delays)-1]
+			}
 			if delay > 0 {
 				m.Headers = m.Headers.With(nil, batch.DelayHeader, fmt.Append(nil, delay))
 			}
@@ -43,6 +49,9 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 			&p.Header, limits, nil)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if p.HasScheduleHeaders != (slices.Max(delays) > 0) {
+			t.Fatalf("seed %d: HasScheduleHeaders is %v for the delays %v", seed, p.HasScheduleHeaders, delays)
 		}
 		plan, err := Scheduler{}.Plan(&p)
 		if want := len(slices.Compact(delays)); err != nil || plan.PartCount != want {
@@ -75,6 +84,7 @@ func BenchmarkSchedule(b *testing.B) {
 	for name, headersOf := range map[string]func(int) batch.Headers{
 		"no headers":    func(int) batch.Headers { return nil },
 		"other headers": func(i int) batch.Headers { return with("traceparent", 1e15+i) },
+		"ids":           func(i int) batch.Headers { return with(batch.IDHeader, 1e15+i) },
 		"one delay":     func(int) batch.Headers { return with(batch.DelayHeader, 60_000) },
 		"all differ":    func(i int) batch.Headers { return with(batch.DelayHeader, 60_000+i) },
 	} {
