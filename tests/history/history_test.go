@@ -46,6 +46,9 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	plan.imports = plan.imports && slices.Contains(events, importedMessages)
 	plan.floods = plan.floods && slices.Contains(events, floodedMessages)
 	plan.queuesJobs = plan.queuesJobs && slices.Contains(events, limitedJobs)
+	if !slices.Contains(events, delayedByKafka) {
+		plan.dropKafkaDelays()
+	}
 	if !slices.Contains(events, secondaryJobs) {
 		plan.dropKafkaHome()
 	}

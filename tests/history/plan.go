@@ -57,6 +57,8 @@ type Plan struct {
 	floods bool
 	// queuesJobs is set if a second topic has ids, cancellations and limits; see jobqueue.go.
 	queuesJobs bool
+	// kafkaDelays is set if Kafka producers delay messages; see kafkadelays.go.
+	kafkaDelays bool
 	// stalls is set if disks stall throughout the steps; see stalls.go.
 	stalls bool
 	// mixedWith is the commit whose broker some nodes run, if any; see mixed.go.
@@ -220,6 +222,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addRacks()
 	p.addFlood()
 	p.addJobQueue()
+	p.addKafkaDelays()
 	return p
 }
 
@@ -392,6 +395,9 @@ func (p *Plan) String() string {
 	}
 	if p.queuesJobs {
 		fmt.Fprintln(&b, "a job queue with ids, cancellations and limits")
+	}
+	if p.kafkaDelays {
+		fmt.Fprintln(&b, "delays in Kafka headers")
 	}
 	if p.imports {
 		fmt.Fprintln(&b, "an import with gaps")

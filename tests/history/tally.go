@@ -114,6 +114,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		t.count(keyedRetry, g.byKey && j.Key != "" && j.Attempt > 1)
 		t.count(rocketJobs, strings.Contains(j.Worker, rocketProducer.name))
 	}
+	t.countKafkaDelays(p, h)
 	for partition, removed := range h.Removed {
 		if slices.ContainsFunc(h.Purges, func(p check.Purge) bool { return p.Before.Partition == partition }) {
 			t[purged] += when(!p.mayTrim(), removed)

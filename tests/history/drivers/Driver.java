@@ -107,6 +107,9 @@ public final class Driver {
                 if (!send[3].equals("-")) {
                     record.headers().add("h", send[3].getBytes(StandardCharsets.UTF_8));
                 }
+                if (!send[4].equals("0")) {
+                    record.headers().add("mortarmq-delay-ms", send[4].getBytes(StandardCharsets.UTF_8));
+                }
                 producer.send(record, (at, error) -> {
                     if (error == null) {
                         say("ok", send[1], at.partition(), at.offset() + 1);

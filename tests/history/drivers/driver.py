@@ -67,7 +67,7 @@ def produce() -> None:
     while True:
         producer.poll(0)
         try:
-            _, name, key, header, _, _, value = commands.get(timeout=0.02)
+            _, name, key, header, delay, _, value = commands.get(timeout=0.02)
         except queue.Empty:
             continue
         try:
@@ -75,7 +75,7 @@ def produce() -> None:
                 options["topic"],
                 value,
                 None if key == "-" else key,
-                headers=[] if header == "-" else [("h", header)],
+                headers=[h for h in [("h", header), ("mortarmq-delay-ms", delay)] if h[1] not in ("-", "0")],
                 on_delivery=functools.partial(report, name),
             )
         except KafkaException as error:

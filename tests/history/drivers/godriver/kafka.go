@@ -6,6 +6,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -77,7 +78,19 @@ func kafkaRecord(m message) *kgo.Record {
 	if m.header != "" {
 		r.Headers = []kgo.RecordHeader{{Key: headerName, Value: []byte(m.header)}}
 	}
+	if m.delay > 0 {
+		r.Headers = append(r.Headers, delayHeader(m.delay))
+	}
 	return r
+}
+
+// delayHeader asks for an even number of milliseconds as a delay, and for an odd one as a due time.
+func delayHeader(delay time.Duration) kgo.RecordHeader {
+	name, ms := "mortarmq-delay-ms", delay.Milliseconds()
+	if ms%2 == 1 {
+		name, ms = "mortarmq-deliver-at-ms", time.Now().UnixMilli()+1+ms
+	}
+	return kgo.RecordHeader{Key: name, Value: strconv.AppendInt(nil, ms, 10)}
 }
 
 func produceKafka(s *session) error {
