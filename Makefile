@@ -372,8 +372,8 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 	tools/schemathesis lint
 	tools/lint-guides $(TOOLS)
 	clients=$$(tools/rocketmq-clients) && cd $(KAFKA_TESTS)/testdata && \
-		$$clients/venv/bin/ruff check --no-cache --line-length 120 --select E,F,B,I steadyproducer.py movingclients.py ../linkcut/testdata/apps.py && \
-		$$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs steadyproducer.mjs && \
+		$$clients/venv/bin/ruff check --no-cache --line-length 120 --select E,F,B,I steadyproducer.py delayedjobs.py movingclients.py ../linkcut/testdata/apps.py && \
+		$$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs steadyproducer.mjs delayedjobs.mjs && \
 		cd ../linkcut/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs apps.mjs && \
 		cd $(CURDIR)/tests/tracing/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs client.mjs
 	npm --prefix client/web run lint
