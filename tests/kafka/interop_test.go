@@ -27,14 +27,16 @@ func TestSoakFailover_TwentyLeaderKills(t *testing.T) {
 // its "# =>" lines, so a commit that is lost or ignored shows.
 func TestInteropGuide_QuickStarts(t *testing.T) {
 	t.Parallel()
-	guide, err := os.ReadFile(filepath.Join(root, "docs/clients/kafka.md"))
-	check(t, err)
 	modules, err := filepath.Abs(filepath.Join(root, ".bin/node_modules"))
 	check(t, err)
 	fence, expected := regexp.MustCompile("(?ms)^```(\\w+) ?(\\S*)\n(.*?)^```"), regexp.MustCompile(`(?m)^# => (.*\n)`)
-	for _, section := range []string{"kcat", "Python", "Node.js"} {
+	for section, page := range map[string]string{
+		"kcat": "kafka.md", "Python": "kafka.md", "Node.js": "kafka.md", "Delay a job with KafkaJS": "nodejs.md",
+	} {
 		t.Run(section, func(t *testing.T) {
 			t.Parallel()
+			guide, err := os.ReadFile(filepath.Join(root, "docs/clients", page))
+			check(t, err)
 			b, dir := startBroker(t, nil), t.TempDir()
 			b.createTopic("visits", 1)
 			check(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
