@@ -40,11 +40,8 @@ func (h *Header) skimMessages(body []byte, index, maxKey int, repeated Headers) 
 		if valueLen < 0 || off >= end {
 			break
 		}
-		if headers := Headers(body[off:end]); len(repeated) > 0 {
-			if string(headers) != string(repeated) {
-				break
-			}
-		} else if string(headers) != noHeaders && !headers.areOrdinary() {
+		// The test for a message without headers comes first, so that its path has no call.
+		if (off+1 != end || body[off] != 0 || len(repeated) > 0) && !Headers(body[off:end]).maySkim(repeated) {
 			break
 		}
 		payload += keyLen + valueLen
@@ -55,8 +52,12 @@ func (h *Header) skimMessages(body []byte, index, maxKey int, repeated Headers) 
 	return body, index
 }
 
-// noHeaders ends a message that has no headers. It is their count.
-const noHeaders = "\x00"
+func (h Headers) maySkim(repeated Headers) bool {
+	if len(repeated) > 0 {
+		return string(h) == string(repeated)
+	}
+	return h.areOrdinary()
+}
 
 // areOrdinary reports whether h is a valid and short list of headers whose names are ASCII and mean nothing to the
 // broker. h must not be empty.

@@ -225,7 +225,8 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	}
 	b.Sink = r
 	if b.split != nil {
-		if b.errorCode, b.errorMessage = b.split.makeParts(r, b); b.errorCode != 0 {
+		b.errorCode, b.errorMessage = b.split.makeParts(r, b)
+		if b.errorCode != 0 {
 			return
 		}
 	}

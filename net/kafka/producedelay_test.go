@@ -344,7 +344,8 @@ func TestDelay_AbortedJobsNeverRun(t *testing.T) {
 		got = append(got, string(m.Value))
 		noError(t, m.Ack())
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Errorf("the jobs %v ran, want %v", got, want)
 	}
 }
