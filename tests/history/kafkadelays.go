@@ -76,6 +76,7 @@ func (t tally) countKafkaDelays(p *Plan, h *check.History) {
 		}
 		t[delayedByKafka]++
 		t.count(delayedForShares, strings.HasSuffix(j.Worker, shareWorker.name))
-		t.count(delayedForOtherPorts, strings.HasSuffix(j.Worker, "http") || strings.Contains(j.Worker, rocketProducer.name))
+		t.count(delayedForOtherPorts,
+			strings.HasSuffix(j.Worker, "http") || strings.Contains(j.Worker, rocketProducer.name))
 	}
 }

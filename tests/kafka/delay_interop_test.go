@@ -203,7 +203,8 @@ func (l *delayLedger) verify(ctx context.Context, consumer *kgo.Client) {
 			}
 		})
 		for _, r := range fetches.Records() {
-			if got := fmt.Sprint(string(r.Key), " ", r.Timestamp.UnixMilli()); r.Offset != next || got != l.confirmed[next] {
+			got := fmt.Sprint(string(r.Key), " ", r.Timestamp.UnixMilli())
+			if r.Offset != next || got != l.confirmed[next] {
 				l.t.Fatalf("offset %d has %s, want %d with %s", r.Offset, got, next, l.confirmed[next])
 			}
 			next++

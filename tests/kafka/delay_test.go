@@ -30,9 +30,12 @@ func delayedRecord(value string, delayMs int64) *kgo.Record {
 
 // mixedBatch returns count records of producer 7, each with another delay.
 func mixedBatch(sequence, count int32) []byte {
-	b := kmsg.RecordBatch{Magic: 2, NumRecords: count, LastOffsetDelta: count - 1, ProducerID: 7, FirstSequence: sequence}
+	b := kmsg.RecordBatch{
+		Magic: 2, NumRecords: count, LastOffsetDelta: count - 1, ProducerID: 7, FirstSequence: sequence,
+	}
 	for i := range count {
-		r := kmsg.Record{OffsetDelta: i, Headers: []kmsg.Header{{Key: "mortarmq-delay-ms", Value: fmt.Append(nil, hourMs+i)}}}
+		delay := kmsg.Header{Key: "mortarmq-delay-ms", Value: fmt.Append(nil, hourMs+i)}
+		r := kmsg.Record{OffsetDelta: i, Headers: []kmsg.Header{delay}}
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		b.Records = r.AppendTo(b.Records)
 	}
@@ -91,7 +94,8 @@ func (b *broker) awaitDelayed(want ...string) (listed []admin.DelayedMessage) {
 	await.Until(b.t, "the delayed jobs are listed", func() error {
 		page, err := operator.Delayed(b.ctx, shareTopic, shareGroup, admin.DelayedOptions{})
 		listed = page.Delayed
-		if err == nil && !slices.EqualFunc(listed, want, func(m admin.DelayedMessage, id string) bool { return m.ID == id }) {
+		hasID := func(m admin.DelayedMessage, id string) bool { return m.ID == id }
+		if err == nil && !slices.EqualFunc(listed, want, hasID) {
 			err = fmt.Errorf("the list is %+v, want %v", listed, want)
 		}
 		return err
@@ -164,7 +168,8 @@ func TestDelay_ServedDelaysLeaveNoHeaders(t *testing.T) {
 		t.Helper()
 		select {
 		case r := <-got:
-			if r.Offset != offset || time.Since(sent) < delay || len(r.Headers) != 1 || r.Headers[0].Key != "mortarmq-id" {
+			onlyID := len(r.Headers) == 1 && r.Headers[0].Key == "mortarmq-id"
+			if r.Offset != offset || time.Since(sent) < delay || !onlyID {
 				t.Fatalf("after %v the worker got %+v", time.Since(sent), r)
 			}
 		case <-b.ctx.Done():

@@ -41,7 +41,8 @@ func TestReplay_JoinsThePartsOfABatchAsTheLeaderDoes(t *testing.T) {
 				}
 				next.Sequence, next.ProducerSeq = next.Last()+1, next.ProducerSeq+count
 			}
-			window = leader.RecordBatch(window, key, first.ProducerSeq, next.ProducerSeq-first.ProducerSeq, first.Sequence)
+			total := next.ProducerSeq - first.ProducerSeq
+			window = leader.RecordBatch(window, key, first.ProducerSeq, total, first.Sequence)
 			if !bytes.Equal(follower.Snapshot(all), leader.Snapshot(all)) {
 				t.Fatalf("seed %d: the follower has %v, the leader %v", seed, follower.windows[key].sequenceRuns,
 					window.sequenceRuns)

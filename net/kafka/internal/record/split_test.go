@@ -45,8 +45,8 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 		h, body := b.Body()
 		p := ProducedBatch{Header: h}
 		var err error
-		p.Adopted, err = batch.Adopt(slices.Concat(make([]byte, batch.HeaderLen), body), crc32.Checksum(body, castagnoli),
-			&p.Header, limits, nil)
+		value := slices.Concat(make([]byte, batch.HeaderLen), body)
+		p.Adopted, err = batch.Adopt(value, crc32.Checksum(body, castagnoli), &p.Header, limits, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +71,7 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 			}
 		})
 		if err != nil || !slices.Equal(got, sent) || (plan.PartCount > 1 && size > plan.MaxBytes) {
-			t.Fatalf("seed %d: %d bytes of a planned %d, %v\ngot  %v\nwant %v", seed, size, plan.MaxBytes, err, got, sent)
+			t.Fatalf("seed %d: %d of %d bytes, %v\ngot  %v\nwant %v", seed, size, plan.MaxBytes, err, got, sent)
 		}
 	}
 }
