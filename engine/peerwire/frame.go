@@ -40,6 +40,9 @@ const RetentionVersion = 3
 // DelayVersion is the first peer protocol version that supports delayed messages and the TRIMMED frame.
 const DelayVersion = 4
 
+// KafkaDelayVersion is the first peer protocol version whose nodes honor the delay headers of Kafka producers.
+const KafkaDelayVersion = 10
+
 // diskSpaceVersion is the first version whose messages carry replica.Message.Space.
 const diskSpaceVersion = 2
 

@@ -33,6 +33,17 @@ func (t *Transport) Neighbors() []Neighbor {
 	return list
 }
 
+// HasPeerBefore reports whether some peer's latest connection had a protocol version below the given one. That peer may
+// be down now. One that this process has never been connected to does not count.
+func (t *Transport) HasPeerBefore(version uint8) bool {
+	for _, p := range t.links {
+		if last := p.version.Load(); last != 0 && last < uint32(version) {
+			return true
+		}
+	}
+	return false
+}
+
 func (p *peerLinks) neighbor() Neighbor {
 	control, logLinks := p.all[peerwire.Control], p.usedLogLinks()
 	n := Neighbor{ID: control.peerID, Seen: true}

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -46,6 +47,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 	if b.node != nil {
 		o.Nodes, o.Cluster = kafkaNodes(c), kafkaCluster{b.node.transport}
 		o.DataDir, o.CutOff = c.DataDir, b.node.isCutOff
+		o.PeerIgnoresDelays = func() bool { return b.node.transport.HasPeerBefore(peerwire.KafkaDelayVersion) }
 	}
 	b.useRack(&o)
 	if o.Addr == config.Auto {
