@@ -40,7 +40,7 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 		}
 		var sent, got []string
 		for i, m := range b.Messages() {
-			sent = append(sent, fmt.Sprint(m.TimeMs, len(m.Value), m.Headers, delays[i]))
+			sent = append(sent, fmt.Sprint(m.TimeMs, len(m.Value), string(m.Headers), delays[i]))
 		}
 		h, body := b.Body()
 		p := ProducedBatch{Header: h}
@@ -67,7 +67,7 @@ func TestSplit_KeepsEveryMessageAndStaysWithinItsPlan(t *testing.T) {
 			var m batch.Message
 			for body, _ := batch.Inflate(part, nil); len(body) > 0; {
 				body = body[batch.NextMessage(body, &h, &m):]
-				got = append(got, fmt.Sprint(m.TimeMs, len(m.Value), m.Headers, s.DelayMs))
+				got = append(got, fmt.Sprint(m.TimeMs, len(m.Value), string(m.Headers), s.DelayMs))
 			}
 		})
 		if err != nil || !slices.Equal(got, sent) || (plan.PartCount > 1 && size > plan.MaxBytes) {
