@@ -39,7 +39,8 @@ func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 	}
 	c := &appCluster{heartbeat: min(defaultHeartbeat, lease/4), kit: kit, live: []int{0, 1, 2}}
 	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, e.row.name), workload: Versus,
-		target: &target{release: e.system.name == releaseName, webSocket: true,
+		// With WebSocket, a node takes only a third as many connections.
+		target: &target{release: e.system.name == releaseName, webSocket: e.row.failover != nil,
 			settings: map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}}}
 	if !r.cfg.JournalForAll {
 		r.target.settings = withSmallJournals(r.target.settings)

@@ -43,11 +43,8 @@ func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 		if clients != idleClients {
 			settleTime = 0
 		}
-		stream, crowds, err := c.startCrowds(ctx, clients)
+		stream, crowds, err := c.startCrowds(ctx, clients, settleTime)
 		if err != nil {
-			return err
-		}
-		if err := sleepFor(ctx, settleTime); err != nil {
 			return err
 		}
 		s.Values, err = c.measureCost(ctx, e.r.cfg.Duration)
@@ -67,8 +64,11 @@ func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 	})
 }
 
-// startCrowds returns when so many consumers have the first message of the stream.
-func (c *appCluster) startCrowds(ctx context.Context, clients int) (*clientapp.Stream, []*clientapp.App, error) {
+// startCrowds returns when so many consumers have the first message of the stream, and have settled. They start in two
+// halves, since a client has a second connection to the leader at first.
+func (c *appCluster) startCrowds(
+	ctx context.Context, clients int, settleTime time.Duration,
+) (stream *clientapp.Stream, crowds []*clientapp.App, err error) {
 	spec := clientapp.Spec{Addrs: c.addrs(clientapp.Go), Topic: topicName, Clients: clients / crowdProcesses}
 	if err := c.createTopic(ctx, spec.Topic); err != nil {
 		return nil, nil, err
@@ -77,17 +77,28 @@ func (c *appCluster) startCrowds(ctx context.Context, clients int) (*clientapp.S
 	if err != nil {
 		return nil, nil, err
 	}
-	crowds := make([]*clientapp.App, crowdProcesses)
-	for i := range crowds {
-		spec.Group = fmt.Sprint(groupName, i)
-		crowds[i], err = c.startApp(clientapp.Go, clientapp.Crowd, spec)
+	stream = clientapp.NewStream(producer.Send, 0)
+	if err := stream.Send(); err != nil {
+		return nil, nil, err
+	}
+	for started := 1; started <= crowdProcesses; started++ {
+		spec.Group = fmt.Sprint(groupName, started)
+		crowd, err := c.startApp(clientapp.Go, clientapp.Crowd, spec)
 		if err != nil {
 			return nil, nil, err
 		}
+		crowds = append(crowds, crowd)
+		if _, err := stream.Await(ctx, crowd, time.Now()); err != nil {
+			return nil, nil, err
+		}
+		if started%(crowdProcesses/2) != 0 {
+			continue
+		}
+		if err := sleepFor(ctx, settleTime); err != nil {
+			return nil, nil, err
+		}
 	}
-	stream := clientapp.NewStream(producer.Send, 0)
-	_, err = roundTrip(ctx, stream, crowds...)
-	return stream, crowds, err
+	return stream, crowds, nil
 }
 
 // measureCost returns the CPU time of all nodes during a period, and their resident memory at its end.

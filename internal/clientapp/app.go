@@ -43,7 +43,7 @@ func Start(name string, cmd *exec.Cmd) (*App, error) {
 	}
 	a := &App{name: name, cmd: cmd, input: input, exited: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = &a.stdout, &a.stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
@@ -68,8 +68,15 @@ func (a *App) Lines() []Line { return a.stdout.snapshot() }
 // Log returns standard error so far. The caller must not change it.
 func (a *App) Log() []Line { return a.stderr.snapshot() }
 
-// Signal sends a signal to the process.
-func (a *App) Signal(s os.Signal) error { return a.cmd.Process.Signal(s) }
+// Signal sends a signal to the process and its children.
+func (a *App) Signal(s syscall.Signal) error {
+	select {
+	case <-a.exited:
+		return a.explain(os.ErrProcessDone)
+	default:
+		return a.explain(syscall.Kill(-a.cmd.Process.Pid, s))
+	}
+}
 
 // Await waits until check accepts the output, and fails if the application exits first.
 func (a *App) Await(ctx context.Context, what string, check func([]Line) error) error {
@@ -101,7 +108,7 @@ func (a *App) Finish(ctx context.Context) error {
 
 // Kill ends the application, unless it has exited.
 func (a *App) Kill() {
-	_ = a.cmd.Process.Kill() // it fails only after the exit
+	_ = a.Signal(syscall.SIGKILL) // it fails only after the exit
 	<-a.exited
 }
 
