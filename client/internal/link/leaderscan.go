@@ -69,11 +69,18 @@ func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	ln.leaderScanner.lastScanStart.Store(now)
 	ln.Go(func() {
 		defer ln.leaderScanner.scanning.Store(false)
-		if leader := ln.findOtherLeader(conn, why); leader != "" {
-			ln.Nodes.SetPresumedLeader(leader)
-			err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
-			ln.disconnectNode(conn, err)
+		leader := ln.findOtherLeader(conn, why)
+		if leader == "" {
+			return
 		}
+		ln.Nodes.SetPresumedLeader(leader)
+		// A program that was paused reads its overdue responses during the scan. If they come from a follower, another
+		// node leads although nothing has changed.
+		if why == nodeSilent && conn.SilentFor() <= responseTimeout {
+			return
+		}
+		err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
+		ln.disconnectNode(conn, err)
 	})
 }
 

@@ -154,6 +154,30 @@ func TestWatch_NobodyLeavesALeaderWithoutAnElection(t *testing.T) {
 	}
 }
 
+func TestScan_LeavesAFollowerOnlyIfItIsStillSilent(t *testing.T) {
+	for _, responds := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t)
+			c.nodes[0].delay = time.Second // the scan lasts so long
+			ln := c.connect(nodeAddrs, nil)
+			conn, err := ln.Open(context.Background(), nodeAddrs[1], time.Second)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			time.Sleep(2 * responseTimeout)
+			ln.ScanIfOverdue(conn)
+			if responds {
+				_ = conn.CheckLeader() // a refusal is a response too
+			}
+			time.Sleep(2 * time.Second)
+			if left := conn.abortErr.Load() != nil; left == responds {
+				t.Errorf("the follower has responded: %v; the client has left it: %v", responds, left)
+			}
+		})
+	}
+}
+
 func TestWatch_MovesWhenItsNodeVanishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t)
