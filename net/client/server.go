@@ -299,6 +299,7 @@ func (s *Server) accept() {
 	defer s.acceptDone.Done()
 	const shortest, longest = 5 * time.Millisecond, time.Second
 	pause := shortest
+	enrolling := make(chan struct{}, maxEnrolling)
 	for {
 		nc, err := s.listener.Accept()
 		if err != nil {
@@ -321,9 +322,18 @@ func (s *Server) accept() {
 			s.dispatchAccepted(nc.(*net.TCPConn))
 			continue
 		}
-		s.enrollInLoop(nc, &conn{addr: nc.RemoteAddr().String(), transport: transportTCP})
+		enrolling <- struct{}{}
+		s.acceptDone.Go(func() {
+			s.enrollInLoop(nc, &conn{addr: nc.RemoteAddr().String(), transport: transportTCP})
+			<-enrolling
+		})
 	}
 }
+
+// maxEnrolling is how many accepted connections may wait for an event loop, each with a second descriptor. One at a
+// time, a busy loop would take only one in each turn, and the clients that arrive after a failover would time out in
+// the listen backlog.
+const maxEnrolling = 16
 
 // enrollInLoop hands nc to an event loop, which serves it as c. The caller has set c's address, transport, TLS state
 // and wsSocket. gnet duplicates the descriptor and closes nc.
