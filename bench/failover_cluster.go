@@ -38,10 +38,10 @@ func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 		return err
 	}
 	c := &appCluster{heartbeat: min(defaultHeartbeat, lease/4), kit: kit, live: []int{0, 1, 2}}
+	settings := map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}
 	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, e.row.name), workload: Versus,
 		// With WebSocket, a node takes only a third as many connections.
-		target: &target{release: e.system.name == releaseName, webSocket: e.row.failover != nil,
-			settings: map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}}}
+		target: &target{release: e.system.name == releaseName, webSocket: e.row.failover != nil, settings: settings}}
 	if !r.cfg.JournalForAll {
 		r.target.settings = withSmallJournals(r.target.settings)
 	}

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	failoverNote = "A figure is the longest wait of a turn: the median of the turns, and the highest in parentheses.\n" +
+	failoverNote = "A figure is each turn's longest wait: their median, and the highest in parentheses.\n" +
 		"Balanced clients know only a load balancer, which drops the lost node after one lease.\n"
-	idleClientsNote = "CPU time and memory are those of all three nodes. Then the leader falls silent, and a message\n" +
-		"is sent. The clients are back when the last of them has it.\n"
+	idleClientsNote = "CPU time and memory are those of all three nodes. Then the leader falls silent, and a\n" +
+		"message is sent. The clients are back when the last of them has it.\n"
 )
 
 // appRows returns the rows whose clients run in other processes.
@@ -31,7 +31,7 @@ func failoverTable(list []*group) benchreport.Table {
 		cells := []string{r.title, benchreport.Count(milliseconds(r.failover.lease)), r.titleOf(g.system)}
 		for _, f := range r.figures {
 			waits := g.spread(f.value)
-			cells = append(cells, fmt.Sprintf("%s (%s)", benchreport.Number(waits.median), benchreport.Number(waits.high)))
+			cells = append(cells, benchreport.Number(waits.median)+" ("+benchreport.Number(waits.high)+")")
 		}
 		t.Rows = append(t.Rows, append(cells, electionRemark(g)))
 	})
@@ -72,7 +72,8 @@ func appSections(env *Environment, list []*group) (sections []pageSection) {
 	var short error
 	eachResult(list, func(r *row, g *group) {
 		if len(g.samples) < min(r.defaultRounds, leastPairs) {
-			short = fmt.Errorf("%s has only %d turns in %s: run at least %d", g.system, len(g.samples), r.name, leastPairs)
+			short = fmt.Errorf("%s has only %d turns in %s: run at least %d", g.system, len(g.samples), r.name,
+				leastPairs)
 		}
 	})
 	if t := failoverTable(list); len(t.Rows) > 0 {

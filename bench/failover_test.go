@@ -41,7 +41,8 @@ func TestSoakFailover_MeasuresEveryRow(t *testing.T) {
 }
 
 func TestUpdatePage_ShowsTheMedianAndTheLongestFailover(t *testing.T) {
-	const page = "<!-- begin failover -->\n<!-- end failover -->\n<!-- begin idle-clients -->\n<!-- end idle-clients -->\n"
+	const page = "<!-- begin failover -->\n<!-- end failover -->\n" +
+		"<!-- begin idle-clients -->\n<!-- end idle-clients -->\n"
 	turn := func(row string, values map[string]float64) Sample {
 		return Sample{Workload: Versus, Variant: row, System: mortardName, Values: values}
 	}

@@ -103,7 +103,8 @@ func (d *deployment) startPairs(v *version, kit *clientapp.Kit) (pairs []*pair) 
 			d.t.Cleanup(app.Kill)
 			return app
 		}
-		p := &pair{clients: v, language: language, producer: start(clientapp.Producer), consumer: start(clientapp.Consumer)}
+		p := &pair{clients: v, language: language}
+		p.producer, p.consumer = start(clientapp.Producer), start(clientapp.Consumer)
 		p.stream = clientapp.NewStream(p.producer.Send, 0)
 		check(d.t, p.stream.Send())
 		_, err = p.stream.Await(bounded(d.t), p.consumer, time.Time{})

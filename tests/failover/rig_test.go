@@ -152,7 +152,8 @@ func (r *rig) createTopic(name string, spread bool) {
 			_, err := c.Declare(r.ctx, name, client.DeclareOptions{Partitions: 1})
 			check(r.t, err)
 		}
-		_, err := c.DeclareGroup(r.ctx, name, string(clientapp.Worker), client.GroupOptions{Shared: true, Ordered: true})
+		queue := client.GroupOptions{Shared: true, Ordered: true}
+		_, err := c.DeclareGroup(r.ctx, name, string(clientapp.Worker), queue)
 		check(r.t, err)
 	})
 }

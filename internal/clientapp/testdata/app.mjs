@@ -2,13 +2,13 @@
 import { createInterface } from "node:readline";
 
 /** @type {typeof import("mortarmq")} */
-const { connect } = await import(process.argv[2]);
+const client = await import(process.argv[2]);
 /** @type {{ role: string, addrs: string[], topic: string, group: string, key: string, caFile: string }} */
 const spec = JSON.parse(process.argv[3]);
 
 const scheme = spec.caFile ? "wss" : "ws";
-const mq = await connect(spec.addrs.map((addr) => `${scheme}://${addr}`), { reconnect: true });
-mq.ondisconnect = (/** @type {Error} */ cause) => console.error(`connection lost: ${cause.message}`);
+const mq = await client.connect(spec.addrs.map((addr) => `${scheme}://${addr}`), { reconnect: true });
+mq.ondisconnect = (cause) => console.error(`connection lost: ${cause.message}`);
 
 async function produce() {
   const results = [];
