@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -50,7 +51,9 @@ func TestSlowLeader_NoClientReconnectsAndNoGroupRebalances(t *testing.T) {
 		tb.each(slices.Concat(sessionRoles, otherRoles), func(w *row, role clientapp.Role) {
 			check(t, tb.awaitWork(w, role))
 			for _, line := range w.apps[role].Log()[logged[w.apps[role]]:] {
-				t.Errorf("with %s, %s/%s logged: %s", s.name, w.name, role, line.Text)
+				if role != clientapp.FollowerReader || !followsRefusal(line) {
+					t.Errorf("with %s, %s/%s logged: %s", s.name, w.name, role, line.Text)
+				}
 			}
 		})
 		if now := tb.memberships(); !maps.Equal(now, members) {
@@ -61,6 +64,12 @@ func TestSlowLeader_NoClientReconnectsAndNoGroupRebalances(t *testing.T) {
 		}
 	}
 	tb.finish()
+}
+
+// followsRefusal reports whether a reader has logged a follower's refusal, or the end of an outage. In a refusal, it is
+// the node that sends the reader away. An outage with another cause has a line of its own.
+func followsRefusal(line clientapp.Line) bool {
+	return strings.Contains(line.Text, "FETCH: STALE_LEADER_EPOCH") || strings.Contains(line.Text, "connected again")
 }
 
 // memberships describes each group by its epochs, and by its member's id and connection.

@@ -8,7 +8,7 @@ const spec = JSON.parse(process.argv[3]);
 
 const scheme = spec.caFile ? "wss" : "ws";
 const mq = await client.connect(spec.addrs.map((addr) => `${scheme}://${addr}`), { reconnect: true });
-mq.ondisconnect = (cause) => console.error(`connection lost: ${cause.message}`);
+mq.ondisconnect = (/** @type {Error} */ cause) => console.error(`connection lost: ${cause.message}`);
 
 async function produce() {
   const results = [];
