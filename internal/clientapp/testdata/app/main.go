@@ -79,7 +79,7 @@ func eachLine(handle func(line string)) {
 }
 
 func printMessage(partition uint16, sequence uint64, value []byte) {
-	fmt.Printf("%d %d %s\n", partition, sequence, value)
+	fmt.Fprintf(os.Stdout, "%d %d %s\n", partition, sequence, value)
 }
 
 func produce(ctx context.Context, s *spec) {
@@ -110,7 +110,7 @@ func administer(ctx context.Context, s *spec) {
 	eachLine(func(topic string) {
 		_, err := c.Declare(ctx, topic, client.DeclareOptions{Partitions: 1})
 		check(err)
-		fmt.Println(topic)
+		fmt.Fprintln(os.Stdout, topic)
 	})
 }
 
