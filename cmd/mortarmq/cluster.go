@@ -12,5 +12,5 @@ import (
 func clusterCommand(inv *invocation.Invocation) *cobra.Command {
 	return cli.Group("cluster", "Set up or inspect a cluster, manage feature levels, or run a local cluster",
 		provision.InitCommand(inv), clusterStatus(inv), clusterFeatures(inv), clusterFinalize(inv),
-		devcluster.Command(inv))
+		clusterAwaitStop(inv), devcluster.Command(inv))
 }

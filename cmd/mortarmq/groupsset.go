@@ -175,13 +175,12 @@ Columns: result (created, existed or mismatch).`,
 	settings.complete(inv, c)
 	cli.Keywords(c, "from", "earliest", "latest")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
-		starts := map[string]protocol.StartPolicy{"earliest": protocol.StartEarliest, "latest": protocol.StartLatest}
-		start, ok := starts[from]
-		switch {
-		case topic == "":
+		if topic == "" {
 			return missingTopic()
-		case !ok:
-			return exit.Usagef("--from is %q: use earliest or latest", from)
+		}
+		start, err := parseGroupStart(from)
+		if err != nil {
+			return err
 		}
 		wish, err := settings.json(c.Flags())
 		if err != nil {
@@ -193,6 +192,15 @@ Columns: result (created, existed or mismatch).`,
 		return createGroup(ctx, inv, topic, args[0], from, client.GroupOptions{Start: start, Settings: wish})
 	})
 	return c
+}
+
+func parseGroupStart(from string) (protocol.StartPolicy, error) {
+	starts := map[string]protocol.StartPolicy{"earliest": protocol.StartEarliest, "latest": protocol.StartLatest}
+	start, ok := starts[from]
+	if !ok {
+		return 0, exit.Usagef("--from is %q: use earliest or latest", from)
+	}
+	return start, nil
 }
 
 // createGroup creates a group, or compares an existing one with the request. An empty from matches any start.

@@ -110,7 +110,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		messages.PubCommand(inv), messages.SubCommand(inv), messages.FindCommand(inv), messages.TraceCommand(inv),
 		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv), provision.UsersCommand(inv),
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
-		hashPasswordCommand(inv), kafkaimport.Command(inv), messages.CancelCommand(inv),
+		hashPasswordCommand(inv), kafkaimport.Command(inv), messages.CancelCommand(inv), applyCommand(inv),
 		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv), latencyCommand(inv),
 	)
 	cli.AddAliases(root)

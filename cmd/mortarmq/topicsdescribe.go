@@ -187,7 +187,9 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 			h.Group, cli.Count(h.Members, "member"), cli.Count(int(h.Messages), "message"),
 			cli.Bytes(h.Bytes), h.Group, t.Name)
 	}
-	cleanup := cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka, nil, len(t.Placement) > 0}
+	cleanup := cleanupSettings{
+		t.RetentionMs, t.RetentionBytes, t.RetentionUnread, t.Kafka, nil, len(t.Placement) > 0,
+	}
 	if t.Compaction != nil {
 		cleanup.Compact = &t.Compaction.Active
 	}

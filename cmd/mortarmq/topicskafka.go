@@ -39,10 +39,11 @@ func (e kafkaConfigEdits) dropCompact() bool {
 
 // cleanupSettings are the settings that decide whether retention and compaction remove a topic's messages.
 type cleanupSettings struct {
-	RetentionMs    uint64            `json:"retention_ms"`
-	RetentionBytes uint64            `json:"retention_bytes"`
-	Kafka          map[string]string `json:"kafka"`
-	Compact        *bool             `json:"compact"` // nil if the topic was never compacted
+	RetentionMs     uint64            `json:"retention_ms"`
+	RetentionBytes  uint64            `json:"retention_bytes"`
+	RetentionUnread string            `json:"retention_unread"`
+	Kafka           map[string]string `json:"kafka"`
+	Compact         *bool             `json:"compact"` // nil if the topic was never compacted
 
 	spread bool
 }

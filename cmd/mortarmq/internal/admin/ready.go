@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,11 +36,55 @@ func (c Client) AwaitReady(ctx context.Context, limit time.Duration) error {
 	if err != nil {
 		return err
 	}
+	return c.await(ctx, limit, func(ctx context.Context) error { return probeAll(ctx, web, hosts) })
+}
+
+// AwaitDispensable returns once stopping the node at the admin address would not stop writes: the cluster is ready,
+// or that node does not serve anyway.
+func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error {
+	hosts, err := c.inv.AdminHosts()
+	if err != nil {
+		return err
+	}
+	if len(hosts) != 1 {
+		hosts = slices.DeleteFunc(hosts, func(host string) bool { return !isNamedLikeThisHost(host) })
+	}
+	if len(hosts) != 1 {
+		return exit.Usagef("give --admin only the node to stop, or a list in which one name begins with this host's")
+	}
+	web, err := c.transport()
+	if err != nil {
+		return err
+	}
+	return c.await(ctx, limit, func(waiting context.Context) error {
+		notReady := probeAll(waiting, web, hosts)
+		if notReady == nil || exit.HasCode(notReady) {
+			return notReady
+		}
+		ctx, cancel := context.WithTimeout(waiting, probeTimeout)
+		defer cancel()
+		if _, err := web.get(ctx, web.scheme+"://"+hosts[0]+"/healthz"); err == nil || waiting.Err() != nil {
+			return notReady
+		}
+		c.inv.Note("the node does not serve: %v", notReady)
+		return nil
+	})
+}
+
+// isNamedLikeThisHost compares the first labels of an address and of the host's name.
+func isNamedLikeThisHost(address string) bool {
+	own, err := os.Hostname()
+	own, _, _ = strings.Cut(own, ".")
+	return err == nil && (strings.HasPrefix(address, own+".") || strings.HasPrefix(address, own+":"))
+}
+
+// await repeats a check until it returns nil, or an error with an exit code.
+func (c Client) await(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var why error
 	for noted := time.Now(); waiting.Err() == nil; {
-		err := probeAll(waiting, web, hosts)
+		err := check(waiting)
 		if err == nil || exit.HasCode(err) {
 			return err
 		}

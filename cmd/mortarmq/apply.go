@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// applyRow is a line of apply.
+type applyRow struct {
+	Result string `json:"result"` // created or applied
+	Topic  string `json:"topic"`
+	Group  string `json:"group,omitempty"`
+}
+
+func applyCommand(inv *invocation.Invocation) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "apply FILE",
+		Short: "Create or update the topics and consumer groups that a file declares",
+		Long: `Create the topics and consumer groups of a JSON file, or give existing ones its settings. The keys are
+the flags of 'topics create' and 'groups create', and a list repeats a flag:
+
+  {"topics": {"orders": {"partitions": 12, "retention": "7d",
+                         "groups": {"billing": {"shared": true, "max-attempts": 10}}}}}
+
+apply deletes nothing. Topics, groups and settings that the file omits stay as they are, and "from" moves
+no existing group. It refuses a change that would remove messages: a lower retention, retention of unread
+messages, or compaction. Make such a change with 'topics update' first. A higher partition count is
+applied, which moves keys and cannot be undone.
+
+apply stops at the first error, and is safe to repeat. --timeout applies to each topic and group.
+
+Columns: result (created or applied), topic, group.`,
+		Example: `  mortarmq apply topics.json
+  mortarmq apply topics.json --check`,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
+	}
+	check := c.Flags().Bool("check", false, "only check the file's keys and the form of its values, without a broker")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		topics, err := readDeclarations(inv, args[0])
+		if err != nil {
+			return exit.With(exit.Usage, err)
+		}
+		if *check {
+			return nil
+		}
+		broker, err := inv.Dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer broker.Close()
+		a := applier{inv: inv, broker: broker}
+		err = a.applyAll(ctx, topics)
+		return errors.Join(invocation.PrintRows(inv, a.done), err)
+	})
+	return c
+}
+
+// applier brings a broker's topics and groups in line with declarations.
+type applier struct {
+	inv    *invocation.Invocation
+	broker *client.Client
+	done   []applyRow
+}
+
+func (a *applier) applyAll(ctx context.Context, topics []declaredTopic) error {
+	for _, t := range topics {
+		created, err := a.applyTopic(ctx, t)
+		if err != nil {
+			return fmt.Errorf("topics.%s: %w", t.name, a.inv.BrokerError(err))
+		}
+		a.record(created, t.name, "")
+		for _, g := range t.groups {
+			created, err := a.applyGroup(ctx, t.name, g)
+			if err != nil {
+				return fmt.Errorf("topics.%s.groups.%s: %w", t.name, g.name, settingsError(a.inv, err))
+			}
+			a.record(created, t.name, g.name)
+		}
+	}
+	return nil
+}
+
+func (a *applier) record(created bool, topic, group string) {
+	row := applyRow{"applied", topic, group}
+	if created {
+		row.Result = "created"
+	}
+	a.done = append(a.done, row)
+}
+
+func (a *applier) applyTopic(ctx context.Context, t declaredTopic) (created bool, err error) {
+	ctx, cancel := a.inv.RequestContext(ctx)
+	defer cancel()
+	settings, err := t.settings.json()
+	if err != nil {
+		return false, err
+	}
+	existing, err := a.broker.Lookup(ctx, t.name)
+	if errors.Is(err, client.ErrUnknownTopic) {
+		_, err = a.broker.Declare(ctx, t.name, client.DeclareOptions{Partitions: t.partitions, Settings: settings})
+		return true, err
+	}
+	if err != nil {
+		return false, err
+	}
+	if t.partitions != 0 && t.partitions < existing.Partitions {
+		return false, exit.Refusedf("partitions is %d, but the topic has %d, which cannot be lowered",
+			t.partitions, existing.Partitions)
+	}
+	if settings != nil {
+		if err := a.refuseRemoval(ctx, t.name, settings); err != nil {
+			return false, err
+		}
+		if err := changeTopic(ctx, a.inv, a.broker, t.name, settings, t.kafka, a.broker.UpdateTopic); err != nil {
+			return false, err
+		}
+	}
+	if t.partitions > existing.Partitions {
+		_, err = a.broker.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{})
+	}
+	return false, err
+}
+
+// refuseRemoval returns an error if the patch would make a topic remove messages that it keeps now.
+func (a *applier) refuseRemoval(ctx context.Context, topic string, patch []byte) error {
+	before, err := readCleanupSettings(ctx, a.broker, topic)
+	if err != nil {
+		return err
+	}
+	after := before
+	after.Compact, after.Kafka = nil, nil // decoding would write to what they share with before
+	if err := json.Unmarshal(patch, &after); err != nil {
+		return err
+	}
+	lowered := func(from, to uint64) bool { return to != 0 && (from == 0 || to < from) }
+	compacts := func(s cleanupSettings) bool { return s.Compact != nil && *s.Compact }
+	var key string
+	switch {
+	case lowered(before.RetentionMs, after.RetentionMs):
+		key = "retention"
+	case lowered(before.RetentionBytes, after.RetentionBytes):
+		key = "retention-bytes"
+	case after.RetentionUnread == "delete" && before.RetentionUnread != "delete":
+		key = "retention-unread"
+	case compacts(after) && !compacts(before):
+		key = "compact"
+	default:
+		return nil
+	}
+	return exit.Refusedf("the new %s would remove messages: if you want that, set it with "+
+		"'mortarmq topics update %s --%[1]s', and apply again", key, topic)
+}
+
+func (a *applier) applyGroup(ctx context.Context, topic string, g declaredGroup) (created bool, err error) {
+	ctx, cancel := a.inv.RequestContext(ctx)
+	defer cancel()
+	settings, err := g.settings.json()
+	if err != nil {
+		return false, err
+	}
+	created, err = a.broker.DeclareGroup(ctx, topic, g.name, client.GroupOptions{Start: g.start, Settings: settings})
+	if errors.Is(err, protocol.CodeGroupExistsMismatch) && !impossible(err) {
+		err = a.broker.UpdateGroup(ctx, topic, g.name, settings)
+	}
+	return created, err
+}

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/spelling"
+	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// declaredTopic is a topic in the file of apply.
+type declaredTopic struct {
+	name       string
+	partitions uint16 // 0 if the file does not say
+	settings   namedSettings
+	kafka      kafkaConfigEdits
+	groups     []declaredGroup
+}
+
+// declaredGroup is a consumer group in the file of apply.
+type declaredGroup struct {
+	name     string
+	start    protocol.StartPolicy
+	settings namedSettings
+}
+
+// jsonObject is an object whose values are still to be parsed.
+type jsonObject map[string]json.RawMessage
+
+func parseObject(text json.RawMessage) (object jsonObject, err error) {
+	if text != nil && json.Unmarshal(text, &object) != nil {
+		return nil, errors.New("must be an object")
+	}
+	return object, nil
+}
+
+func (o jsonObject) keys() []string { return slices.Sorted(maps.Keys(o)) }
+
+// readDeclarations returns the topics of a file, by name. An error begins with the path of the key that is at fault.
+func readDeclarations(inv *invocation.Invocation, path string) ([]declaredTopic, error) {
+	text, err := textio.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var file jsonObject
+	if err := json.Unmarshal(text, &file); err != nil {
+		return nil, fmt.Errorf("%s is not a JSON object: %w", path, err)
+	}
+	for _, key := range file.keys() {
+		if key != "topics" {
+			return nil, fmt.Errorf("%s: unknown key %q: the file has only \"topics\"", path, key)
+		}
+	}
+	byName, err := parseObject(file["topics"])
+	if err != nil {
+		return nil, fmt.Errorf("topics: %w", err)
+	}
+	var topics []declaredTopic
+	for _, name := range byName.keys() {
+		topic, err := parseTopic(inv, name, byName[name])
+		if err != nil {
+			return nil, err
+		}
+		topics = append(topics, topic)
+	}
+	return topics, nil
+}
+
+func parseTopic(inv *invocation.Invocation, name string, text json.RawMessage) (declaredTopic, error) {
+	topic := declaredTopic{name: name}
+	groups, err := topic.parse(text)
+	if err != nil {
+		return topic, fmt.Errorf("topics.%s: %w", name, err)
+	}
+	for _, groupName := range groups.keys() {
+		group := declaredGroup{name: groupName}
+		if err := group.parse(inv, groups[groupName]); err != nil {
+			return topic, fmt.Errorf("topics.%s.groups.%s: %w", name, groupName, err)
+		}
+		topic.groups = append(topic.groups, group)
+	}
+	return topic, nil
+}
+
+// parse reads the topic's own keys, and returns its groups.
+func (t *declaredTopic) parse(text json.RawMessage) (groups jsonObject, err error) {
+	object, err := parseObject(text)
+	if err != nil {
+		return nil, err
+	}
+	groups, err = parseObject(object["groups"])
+	if err != nil {
+		return nil, fmt.Errorf("groups %w", err)
+	}
+	delete(object, "groups")
+	var flags topicSettingsFlags
+	c := &cobra.Command{}
+	flags.add(c)
+	c.Flags().Uint16Var(&t.partitions, "partitions", 0, "")
+	if err := setFlags(c.Flags(), object); err != nil {
+		return nil, err
+	}
+	t.kafka = flags.kafka
+	t.settings, err = flags.named(c.Flags(), t.name)
+	return groups, err
+}
+
+func (g *declaredGroup) parse(inv *invocation.Invocation, text json.RawMessage) error {
+	object, err := parseObject(text)
+	if err != nil {
+		return err
+	}
+	var flags groupSettingsFlags
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.add(inv, f)
+	from := f.String("from", "earliest", "")
+	if err := setFlags(f, object); err != nil {
+		return err
+	}
+	g.start, err = parseGroupStart(*from)
+	if err != nil {
+		return err
+	}
+	g.settings, err = flags.named(f)
+	return err
+}
+
+// setFlags gives each flag the value of its key. A list repeats the flag.
+func setFlags(f *pflag.FlagSet, object jsonObject) error {
+	var names []string
+	f.VisitAll(func(flag *pflag.Flag) { names = append(names, flag.Name) })
+	for _, key := range object.keys() {
+		if !slices.Contains(names, key) {
+			if meant := spelling.Suggest(key, names); meant != "" {
+				return fmt.Errorf("unknown key %q: did you mean %q?", key, meant)
+			}
+			return fmt.Errorf("unknown key %q: use %s", key, strings.Join(names, ", "))
+		}
+		var values []json.RawMessage
+		if json.Unmarshal(object[key], &values) != nil || len(values) == 0 {
+			values = []json.RawMessage{object[key]}
+		} else if _, repeatable := f.Lookup(key).Value.(pflag.SliceValue); !repeatable {
+			return fmt.Errorf("%s takes one value, not a list", key)
+		}
+		for _, value := range values {
+			text := string(value)
+			if value[0] == '{' || value[0] == '[' || text == "null" {
+				return fmt.Errorf("%s is %s: use a string, a number, true or false", key, text)
+			}
+			_ = json.Unmarshal(value, &text) // any other value stands for its own text
+			if err := f.Set(key, text); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

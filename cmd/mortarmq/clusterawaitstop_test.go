@@ -1,0 +1,43 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+)
+
+func TestAwaitStop_WaitsOnlyForANodeThatTheClusterNeeds(t *testing.T) {
+	isolateContexts(t)
+	const ok, unavailable = http.StatusOK, http.StatusServiceUnavailable
+	node := func(ready, healthy int) *httptest.Server {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(map[string]int{"/readyz": ready, "/healthz": healthy}[r.URL.Path])
+			fmt.Fprint(w, `{"state": "node 2 is not connected"}`)
+		}))
+		t.Cleanup(server.Close)
+		return server
+	}
+	whole, needed, unhealthy, stopped := node(ok, ok), node(unavailable, ok), node(unavailable, unavailable), node(ok, ok)
+	stopped.Close()
+	for _, c := range []struct {
+		admin, timeout string
+		code           int
+		stderr         string
+	}{
+		{whole.URL, "1m", exit.OK, ""},
+		{unhealthy.URL, "1m", exit.OK, "does not serve"},
+		{stopped.URL, "1m", exit.OK, "does not serve"},
+		{needed.URL, "600ms", exit.Unreachable, "the cluster is not ready"},
+		{whole.URL + "," + needed.URL, "1m", exit.Usage, "only the node to stop"},
+	} {
+		r := mortarmq(t, "", "cluster", "await-stop", "--admin", c.admin, "--timeout", c.timeout)
+		if r.code != c.code || !strings.Contains(r.stderr, c.stderr) {
+			t.Errorf("exit code %d, want %d with %q: %s", r.code, c.code, c.stderr, r.stderr)
+		}
+	}
+}

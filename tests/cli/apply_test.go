@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func declarations(t *testing.T, topics string) string {
+	path := filepath.Join(t.TempDir(), "topics.json")
+	harness.Check(t, os.WriteFile(path, []byte(`{"topics": {`+topics+`}}`), 0o600))
+	return path
+}
+
+func TestApply_CreatesUpdatesAndDeletesNothing(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	apply := func(topics string) string { return run(t, d, 0, "", "apply", declarations(t, topics)) }
+
+	const first = `"a": {}, "t": {"partitions": 2, "retention": "7d", "retention-bytes": "1GiB",
+		"groups": {"w": {"shared": true, "max-attempts": 9, "tags": ["x", "y"]}, "plain": {}}}`
+	wantOutput(t, apply(first), "created\ta\t\ncreated\tt\t\ncreated\tt\tplain\ncreated\tt\tw\n")
+	wantOutput(t, apply(first), "applied\ta\t\napplied\tt\t\napplied\tt\tplain\napplied\tt\tw\n")
+	run(t, d, 0, "", "pub", "a", "kept")
+
+	apply(`"t": {"partitions": 3, "retention": "8d", "groups": {"w": {"shared": true, "lease": "1m"}}}`)
+	wantLines(t, run(t, d, 0, "", "topics", "describe", "t"),
+		"partitions\t3", "retention_ms\t691200000", "retention_bytes\t1073741824")
+	wantLines(t, run(t, d, 0, "", "groups", "describe", "w", "--settings"), "max_attempts\t9", "lease_ms\t60000")
+
+	for topics, want := range map[string]string{
+		`"t": {"partitions": 2}`:                       "topics.t: partitions is 2, but the topic has 3",
+		`"t": {"retention": "1d"}`:                     "topics.t: the new retention would remove messages",
+		`"t": {"retention-bytes": "1MiB"}`:             "the new retention-bytes would",
+		`"t": {"retention-unread": "delete"}`:          "the new retention-unread would",
+		`"a": {"retention": "1s"}`:                     "the new retention would",
+		`"a": {"compact": true}`:                       "the new compact would",
+		`"t": {"groups": {"plain": {"shared": true}}}`: "topics.t.groups.plain: ",
+		`"t": {"groups": {"new": {"lease": "1ms"}}}`:   "topics.t.groups.new: ",
+	} {
+		if _, stderr := runBoth(t, d, 4, "", "apply", declarations(t, topics)); !strings.Contains(stderr, want) {
+			t.Errorf("%s: want an error with %q: %s", topics, want, stderr)
+		}
+	}
+	wantOutput(t, run(t, d, 0, "", "sub", "a", "--exit-empty"), "kept\n")
+
+	run(t, d, 0, "", "topics", "update", "t", "--retention", "1d", "--retention-unread", "delete")
+	apply(`"t": {"retention": "1d", "retention-unread": "delete", "retention-bytes": 0}`)
+}
+
+func TestApply_CheckNamesTheKeyWithoutABroker(t *testing.T) {
+	t.Parallel()
+	none := &harness.Daemon{ClientAddr: harness.LastingAddr(), AdminAddr: harness.LastingAddr()}
+	run(t, none, 0, "", "apply", "--check", declarations(t, `"t": {"compact": true, "groups": {"g": {"from": "latest"}}}`))
+	for topics, want := range map[string]string{
+		`"t": 1`:                                  "topics.t: must be an object",
+		`"t": {"retension": "1d"}`:                `topics.t: unknown key "retension": did you mean "retention"`,
+		`"t": {"retention": "soon"}`:              "topics.t: --retention is",
+		`"t": {"retention": ["1d", "2d"]}`:        "retention takes one value",
+		`"t": {"partitions": null}`:               "partitions is null",
+		`"t": {"partitions": 70000}`:              "--partitions",
+		`"t": {"groups": []}`:                     "topics.t: groups must be an object",
+		`"t": {"groups": {"g": {"from": "now"}}}`: "topics.t.groups.g: --from is",
+		`}, "users": {`:                           `unknown key "users"`,
+		`"t"`:                                     "is not a JSON object",
+	} {
+		wantError(t, none, 2, want, "apply", "--check", declarations(t, topics))
+	}
+}
