@@ -30,6 +30,8 @@ APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(TOOLS)/nfpm-$(NFPM_VERSION)
+HELM_VERSION := v4.2.0
+HELM := $(TOOLS)/helm-$(HELM_VERSION)
 TESTREPORT := $(TOOLS)/testreport
 REPORTS := $(BIN)/reports
 
@@ -43,11 +45,11 @@ FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-quick build-race build-model build-plain run check test test-long stress lint docs etcd cross dist tidy clean clear-results help env
+.PHONY: all build build-quick build-race build-model build-plain run check test test-long stress lint docs etcd cross dist chart chart-push tidy clean clear-results help env
 .PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
 .PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-stress soak-compat soak-long soak-vm soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
+.PHONY: soak soak-stress soak-compat soak-long soak-vm soak-kubernetes soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
 .PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
@@ -72,13 +74,24 @@ done; exit 1
 @mv $(TOOLS)/$(notdir $(1)) $@
 endef
 
-# Compiling the linter takes minutes, so a machine with micromamba takes conda-forge's build of the same version.
+# $(call install-conda,PACKAGE,VERSION,PROGRAM) is for tools that take minutes to compile. A machine with micromamba takes
+# conda-forge's build of the same version, and any other makes TARGET.built.
+define install-conda
+@mkdir -p $(TOOLS)
+@command -v micromamba >/dev/null && \
+	micromamba create -q -y -p $(CURDIR)/$@.conda -c conda-forge --no-deps $(1)=$(2:v%=%) && \
+	ln -s $(notdir $@).conda/bin/$(3) $@ || $(INNER_MAKE) $@.built
+@[ -e $@ ] || mv $@.built $@
+endef
+
 $(GOLANGCI):
-	@mkdir -p $(TOOLS)
-	@command -v micromamba >/dev/null && \
-		micromamba create -q -y -p $(CURDIR)/$@.conda -c conda-forge --no-deps golangci-lint=$(GOLANGCI_VERSION:v%=%) && \
-		ln -s $(notdir $@).conda/bin/golangci-lint $@ || $(INNER_MAKE) $@.built
-	@[ -e $@ ] || mv $@.built $@
+	$(call install-conda,golangci-lint,$(GOLANGCI_VERSION),golangci-lint)
+
+$(HELM):
+	$(call install-conda,kubernetes-helm,$(HELM_VERSION),helm)
+
+$(HELM).built:
+	$(call install,helm.sh/helm/v4/cmd/helm,$(HELM_VERSION))
 
 $(GOLANGCI).built:
 	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_VERSION))
@@ -146,6 +159,12 @@ cross: ## build the CLI for macOS and Windows
 
 dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
 	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
+
+chart: $(HELM) ## package the Helm chart in dist/: make chart VERSION=v1.2.3 [IMAGE=registry.example/mortarmq:v1.2.3]
+	tools/package-chart $(HELM) $(DIST) '$(VERSION)' '$(IMAGE)'
+
+chart-push: $(HELM)
+	$(HELM) push $(DIST)/mortarmq-$(VERSION:v%=%).tgz '$(REGISTRY)'
 
 docs: build ## regenerate the reference pages from the code
 	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
@@ -358,7 +377,9 @@ console-deps: interop-deps
 INTEROP_PATH = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))"
 INTEROP_GOTEST = $(INTEROP_PATH) $(GOTEST) -tags=$(TAGS),interop -count=1
 
-interop-go: build interop-deps $(NFPM)
+interop-go soak-race soak-kubernetes: export MORTARMQ_HELM = $(CURDIR)/$(HELM)
+
+interop-go: build interop-deps $(NFPM) $(HELM)
 	$(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop) | $(RECORD)
 
 interop-kafka: build interop-deps
@@ -406,7 +427,7 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 ##@ Soak: fresh seeds, and tests that are too slow for CI
 
-SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-vm soak-frameworks soak-variants soak-race
+SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-vm soak-kubernetes soak-frameworks soak-variants soak-race
 
 soak: ## make every target below in turn, or with ARGS only the first (installs packages): make soak [DURATION=30m] [FUZZTIME=5m]
 	$(INNER_MAKE) -k $(if $(ARGS),soak-stress,$(SOAK_PARTS)) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50)
@@ -446,6 +467,17 @@ soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel 
 	tools/vm-deps $(BIN)/vm
 	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/memory -crowds '$(CROWDS)'
 
+# The commit of the last release, from which the chart is upgraded.
+LAST_RELEASE = $(shell grep -oP 'commit: "\K\w+' tests/compat/build_test.go | tail -1)
+
+soak-kubernetes: RELEASE = $(CURDIR)/$(BIN)/release-$(LAST_RELEASE)
+soak-kubernetes: build $(HELM) ## run the Helm chart under load on a Kubernetes cluster of its own (needs root): make soak-kubernetes [RUN=TestSoakName]
+	tools/kube-deps $(BIN)/kubernetes
+	[ -x $(RELEASE)/mortard ] || { mkdir -p $(RELEASE)/source && git archive $(LAST_RELEASE) | tar -x -C $(RELEASE)/source && \
+		go -C $(RELEASE)/source build -buildvcs=false -o .. ./cmd/mortard ./cmd/mortarmq && rm -r $(RELEASE)/source; }
+	MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) MORTARMQ_TEST_RELEASE=$(RELEASE) \
+		go test -exec '$(CURDIR)/tools/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/kubernetes
+
 soak-frameworks: build interop-deps ## run those of tests/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)
 
@@ -453,7 +485,7 @@ soak-variants: build build-plain cross ## build and test without io_uring, and b
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine
 
-soak-race: build build-race interop-deps $(NFPM) ## repeat the unit and process tests with the race detector
+soak-race: build build-race interop-deps $(NFPM) $(HELM) ## repeat the unit and process tests with the race detector
 	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
 	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) ./tests/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
 	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 $(call skip) ./...

@@ -52,4 +52,4 @@ releases:
 race-packages:
 	$(WITH_CGO) go list -race -test -export $(call packages-in,race) $(RACE_UNITS) >/dev/null
 
-package-tools: $(NFPM)
+package-tools: $(NFPM) $(HELM)

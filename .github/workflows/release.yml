@@ -1,4 +1,4 @@
-# A version tag publishes the packages as a release of this repository, and the image in its container registry.
+# A version tag publishes the packages as a release of this repository, and the image and the Helm chart in its container registry.
 # See "Release" in CONTRIBUTING.md.
 name: Release
 on:
@@ -32,6 +32,8 @@ jobs:
           cache: false
       - name: Build the packages
         run: make dist
+      - name: Package the chart
+        run: make chart DIST="$RUNNER_TEMP/chart" IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:$VERSION"
       - name: Publish the image
         env:
           GH_TOKEN: ${{ github.token }}
@@ -41,7 +43,10 @@ jobs:
           docker buildx build --file deploy/Dockerfile --platform linux/amd64,linux/arm64 \
             --build-arg "VERSION=$VERSION" --tag "ghcr.io/${GITHUB_REPOSITORY,,}:$VERSION" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --push .
-      # Last, so that a release exists only if its image does.
+      # Helm uses Docker's login.
+      - name: Publish the chart
+        run: make chart-push DIST="$RUNNER_TEMP/chart" REGISTRY="oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+      # Last, so that a release exists only if its image and its chart do.
       - name: Publish the packages
         env:
           GH_TOKEN: ${{ github.token }}

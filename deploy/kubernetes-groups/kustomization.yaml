@@ -1,5 +1,5 @@
 # Two replica groups, etcd and the controller: kubectl apply -k deploy/kubernetes-groups
-# First fill in the secrets, the token digest and the images: see docs/operating/kubernetes.md#several-replica-groups.
+# First fill in the secrets, the token digest and the images: see docs/reference/manifests.md#several-replica-groups.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

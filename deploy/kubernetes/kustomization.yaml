@@ -1,5 +1,5 @@
 # kubectl apply -k deploy/kubernetes
-# First fill in the peer secret, the token digest and the image: see docs/operating/kubernetes.md.
+# First fill in the peer secret, the token digest and the image: see docs/reference/manifests.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mortarmq

@@ -70,7 +70,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             # Kafka consumers whose client.rack is this zone read from this pod. It is empty, which turns that off,
-            # unless the pod has its machine's zone label; see docs/operating/kubernetes.md.
+            # unless the pod has its machine's zone label; see docs/reference/manifests.md.
             - name: MORTAR_RACK
               valueFrom:
                 fieldRef:

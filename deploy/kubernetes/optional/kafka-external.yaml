@@ -1,5 +1,5 @@
 # For Kafka clients outside Kubernetes, which must reach each pod at an address of its own.
-# Enable TLS first: see docs/operating/kubernetes.md#kafka-clients-outside-kubernetes.
+# Enable TLS first: see docs/reference/manifests.md#kafka-clients-outside-kubernetes.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,0 +1,8 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "mortarmq.name" . }}
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+data:
+  mortard.json: {{ include "mortarmq.config" . | toJson }}

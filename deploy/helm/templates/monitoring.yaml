@@ -1,0 +1,49 @@
+{{- $name := include "mortarmq.name" . }}
+{{- $labels := merge (include "mortarmq.labels" . | fromYaml) .Values.monitoring.labels }}
+{{- if .Values.monitoring.serviceMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ toJson $labels }}
+spec:
+  # The alert rules recognize a broker that is down by "mortarmq" in its job's name.
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels:
+      {{- include "mortarmq.selector" . | nindent 6 }}
+      app.kubernetes.io/component: admin
+  endpoints:
+    - port: admin
+      scheme: {{ include "mortarmq.scheme" . }}
+      authorization:
+        credentials: {{ include "mortarmq.tokenRef" (list . "prometheus") }}
+      {{- if .Values.tls.enabled }}
+      tlsConfig:
+        serverName: {{ $name }}-admin.{{ .Release.Namespace }}.svc
+        ca:
+          secret: {name: {{ include "mortarmq.tlsSecret" . | quote }}, key: ca.crt}
+      {{- end }}
+{{- end }}
+{{- if .Values.monitoring.rules }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}
+  labels: {{ toJson $labels }}
+spec: {{ .Files.Get "files/alerts.yml" | fromYaml | toJson }}
+{{- end }}
+{{- if .Values.monitoring.dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-dashboard
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+    grafana_dashboard: "1"
+data:
+  mortarmq.json: {{ .Files.Get "files/dashboard.json" | toJson }}
+{{- end }}

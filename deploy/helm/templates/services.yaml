@@ -1,0 +1,85 @@
+{{- $name := include "mortarmq.name" . }}
+{{- $ports := include "mortarmq.clientPorts" . | fromJsonArray }}
+# Gives each pod its own DNS name, ready or not: nodes must find each other before any of them can serve.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-peers
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "mortarmq.selector" . | nindent 4 }}
+  ports:
+    {{- range append $ports (dict "name" "peer" "port" 7189) }}
+    - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- end }}
+---
+# The bootstrap address for clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "mortarmq.selector" . | nindent 4 }}
+  ports:
+    {{- range $ports }}
+    {{- if ne .name "rocketmq" }}
+    - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- end }}
+    {{- end }}
+---
+# The console, the HTTP API and the metrics.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-admin
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+    app.kubernetes.io/component: admin
+spec:
+  selector:
+    {{- include "mortarmq.selector" . | nindent 4 }}
+  ports:
+    - {name: admin, port: 7190, targetPort: admin}
+{{- if .Values.listeners.rocketmq }}
+---
+# A receipt is valid only on the node that issued it, so each RocketMQ client stays with one pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-rocketmq
+  labels:
+    {{- include "mortarmq.labels" . | nindent 4 }}
+spec:
+  sessionAffinity: ClientIP
+  selector:
+    {{- include "mortarmq.selector" . | nindent 4 }}
+  ports:
+    - {name: rocketmq, port: 8081, targetPort: rocketmq}
+{{- end }}
+{{- range $i, $host := .Values.externalKafka.hosts }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $i }}-kafka
+  labels:
+    {{- include "mortarmq.labels" $ | nindent 4 }}
+  annotations: {{ merge (dict) $.Values.externalKafka.annotations (dict "external-dns.alpha.kubernetes.io/hostname" $host) | toJson }}
+spec:
+  type: {{ $.Values.externalKafka.serviceType }}
+  {{- with $.Values.externalKafka.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $i }}
+  ports:
+    - {name: kafka-external, port: 9094, targetPort: kafka-external}
+{{- end }}

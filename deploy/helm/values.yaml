@@ -1,0 +1,109 @@
+# docs/reference/helm.md explains these values.
+
+# Required, as in registry.example/mortarmq:v0.9.0.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# One small broker instead of a cluster of three. Only a restore changes this.
+standalone: false
+# Only a restore raises this.
+shards: 1
+# Settings of mortard, such as log_format: json. See docs/reference/config.md.
+config: {}
+
+# Users by name, with their grants. Each gets a Secret with its token.
+users: {}
+# Topics by name, with their settings and consumer groups.
+topics: {}
+
+auth:
+  # A Secret with users.json, admin.token and prometheus.token, instead of generated users.
+  existingSecret: ""
+  # A Secret whose key "secret" is the nodes' shared secret.
+  existingPeerSecret: ""
+
+tls:
+  enabled: true
+  # Further DNS names for the certificate.
+  extraNames: []
+  # Raise this to replace the generated certificate and its key.
+  generation: 1
+  # A Secret with tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+  # The issuerRef of cert-manager, such as {name: company-ca, kind: ClusterIssuer}.
+  issuer: {}
+
+listeners:
+  websocket: true
+  kafka: true
+  rocketmq: true
+
+externalKafka:
+  # The outside DNS name of each pod. Naming them turns the listener on.
+  hosts: []
+  serviceType: LoadBalancer
+  annotations: {}
+  sourceRanges: []
+
+storage:
+  # The claims are NAME-RELEASE-0 and so on. A restore goes to a new name.
+  name: data
+  # By default 100Gi, or 10Gi for a standalone broker.
+  size: ""
+  # Choose local NVMe: every acknowledgement waits for a flush.
+  className: ""
+
+backup:
+  enabled: false
+  schedule: "0 * * * *"
+  # The directory on the backup volume. A restored cluster needs a new one.
+  directory: first
+  existingClaim: ""
+  size: 100Gi
+  className: ""
+  # A restore mounts the volume on three machines.
+  accessMode: ReadWriteMany
+
+restore:
+  # A directory on the backup volume. While this is set, Jobs restore it and no broker runs.
+  from: ""
+
+upgrade:
+  # Refuse an upgrade unless the cluster can lose a node.
+  check: true
+  # How long that check waits, and how long a stopping pod waits for the other two.
+  waitSeconds: 120
+  # How long a new pod is ready before the next one stops. Clients must have learned its address by then, and DNS
+  # caches usually keep the old one for 30 s.
+  minReadySeconds: 35
+
+monitoring:
+  serviceMonitor: false
+  rules: false
+  dashboard: false
+  # Labels by which your Prometheus selects the ServiceMonitor and the rules.
+  labels: {}
+
+networkPolicy:
+  enabled: true
+  # Further peers that may reach the admin port, as in a NetworkPolicy's "from".
+  adminFrom: []
+
+ioUring:
+  enabled: false
+  # The seccomp profile, which must be on every machine.
+  profile: mortarmq.json
+
+# By default 2 CPUs and 3Gi for each shard, or 250m and 1Gi for a standalone broker. Set no CPU limit.
+resources: {}
+# Keep the pods on three different machines.
+antiAffinity: true
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+# For files that settings name, such as home_token_file.
+extraVolumes: []
+extraVolumeMounts: []
