@@ -2,11 +2,13 @@ package kafka
 
 import (
 	"errors"
+	"log/slog"
 	"sync"
 	"unsafe"
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
@@ -29,6 +31,9 @@ func (c *conn) scheduleBatch(b *producedBatch, p *record.ProducedBatch) error {
 	switch {
 	case err != nil:
 		b.invalidRecord, _ = errors.AsType[*record.ScheduleError](err)
+		// Some clients show only the error code.
+		c.s.warnRateLimited(logevent.KafkaRequestRefused, "Kafka batch refused because of its delay headers",
+			c.remoteAttr(), slog.String("topic", b.Topic.Name), slog.String("reason", err.Error()))
 	case plan.PartCount == 1:
 		b.Schedule = plan.Schedule
 	default:

@@ -91,7 +91,7 @@ var waitRules = map[waits.Kind]waitRule{
 	waits.Fenced: refusalRule("a final backup has fenced writes",
 		"Use the restored broker, or run 'mortarmq backup unfence'."),
 	waits.Importing:    refusalRule("their topic is being imported", "Run 'mortarmq import kafka finish'."),
-	waits.ReadOnly:     refusalRule("it has no quorum, or its storage has failed", healthRemedy),
+	waits.ReadOnly:     refusalRule("it has no quorum, its lease has expired, or its storage has failed", healthRemedy),
 	waits.Backpressure: refusalRule("too many were in flight", "Publish in batches or at a lower rate."),
 	waits.TransactionLimit: refusalRule("too many transactions are pending",
 		"Commit or roll back those that 'mortarmq tx list' shows."),

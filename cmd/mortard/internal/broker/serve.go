@@ -90,7 +90,12 @@ func (b *broker) start(ctx context.Context) error {
 	setProcs(c.Shards) // for recovery; fitResources corrects it
 	b.source.memory = newMemory(ctx, c, b.log)
 	host.LimitWakeLatency(ctx, c.CPULatencyUs, b.log)
-	b.log.Info("starting", logevent.BrokerStarting.Attr(), "version", version.Name(), "commit", version.Commit(), "data_dir", c.DataDir, "pid", os.Getpid())
+	var lease slog.Attr // the log omits an empty one
+	if c.Clustered() {
+		lease = slog.Int64("lease_ms", c.LeaseMs)
+	}
+	b.log.Info("starting", logevent.BrokerStarting.Attr(), "version", version.Name(), "commit", version.Commit(),
+		"data_dir", c.DataDir, "pid", os.Getpid(), lease)
 	if b.lock.IsEmpty() {
 		b.log.Info("the data directory is empty; if it should hold data, check that its volume is mounted", logevent.BrokerDataDirEmpty.Attr(), "data_dir", c.DataDir)
 	}

@@ -80,6 +80,9 @@ func (t *transport) send(ctx context.Context, method, target string, content []b
 		return r, exit.Unreachablef("%s did not respond with HTTP: "+
 			"is that the client port (%s)? Set --admin or %s to the admin port, %s by default",
 			req.URL.Host, client.DefaultPort, invocation.EnvAdmin, invocation.DefaultAdminPort)
+	case errors.Is(err, context.DeadlineExceeded):
+		return r, fmt.Errorf("%w: the node is down or overloaded, or that is not its admin port; see --admin or %s",
+			err, invocation.EnvAdmin)
 	case err != nil:
 		return r, fmt.Errorf("%w: is that a broker's admin port? Set the address with --admin or %s",
 			err, invocation.EnvAdmin)

@@ -65,6 +65,7 @@ Columns: result (cancelled), partition, sequence.`,
 				return invocation.PrintRow(inv, cancelRow{"cancelled", r.Partition, r.Sequence})
 			case errors.Is(err, client.ErrUnknownMessage) && target.Sequence == 0:
 				inv.Note("--id alone finds a message of 'pub --dedup' within its window, and needs the same --key")
+				inv.Note("for any other message, add the --partition and --sequence that 'groups delayed' lists")
 			case ctx.Err() != nil:
 				inv.Note("the message may or may not be cancelled: repeat the command")
 			}
