@@ -199,7 +199,12 @@ func (n *Node) openLeaseRecord() (previous time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return n.leaseRecord.Previous(), nil
+	previous = n.leaseRecord.Previous()
+	if previous > n.opts.lease() {
+		n.log.Warn("this node may still be bound by its previous, longer lease; it does not vote until that has passed, "+
+			"or a leader has a shorter one", logevent.LeaseInherited.Attr(), "previous", previous, "lease", n.opts.lease())
+	}
+	return previous, nil
 }
 
 // logShardCountMismatch logs an error if the shards setting differs from the cluster's number of logs. The node runs

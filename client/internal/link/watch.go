@@ -28,7 +28,7 @@ const (
 	// wants.
 	watchYield = 50 * time.Millisecond
 	// The watchers that must leave a node do so within 1/moveSpreadDivisor of the wait that it asked for, which grows
-	// with their number.
+	// with their number. If it has become the leader, they first wait for as long.
 	moveSpreadDivisor = 4
 )
 
@@ -101,6 +101,9 @@ func (w *leaderWatch) run() {
 			// A node that ends each watch at once is full or stopping, and is asked less and less often.
 			if err == nil || time.Since(openedAt) >= watchResponseGrace {
 				failures, pause = -1, rand.N(wait/moveSpreadDivisor+1)
+			}
+			if err == nil {
+				pause += wait / moveSpreadDivisor // the sessions of all clients are reconnecting, and go first
 			}
 			before = ln.leaders.latestElection()
 		case reachedLeader:

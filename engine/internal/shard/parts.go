@@ -16,6 +16,13 @@ type partAppender struct {
 
 // appendParts adds the parts to the gathering round in place of the record whole. On an error it has added none.
 func (a *partAppender) appendParts(j *wal.Journal, p *partition, whole *wal.Record, parts []port.BatchPart) error {
+	recordBytes := 0
+	for i := range parts {
+		recordBytes += wal.RecordSize(len(whole.Key), len(parts[i].Batch))
+	}
+	if err := j.CheckSpaceFor(len(parts), recordBytes); err != nil {
+		return err
+	}
 	// All parts keep the batch's timestamp, which its producer may be told as LogAppendTime.
 	rec, nowMs := *whole, whole.TimestampMs
 	for i := range parts {

@@ -35,3 +35,18 @@ func (j *Journal) AppendAll(list []Append, useReserve bool) error {
 	}
 	return nil
 }
+
+// CheckSpaceFor returns an error if the journal has no space for an AppendAll of that many messages, whose RecordSize
+// adds up to recordBytes. A caller then need not build a long list for each retry. AppendAll may still fail.
+func (j *Journal) CheckSpaceFor(count, recordBytes int) error {
+	size := j.positionReserveBytes + count*entryHeaderLen + recordBytes
+	switch {
+	case j.err != nil:
+		return j.err
+	case j.gatheringRound != nil:
+		return j.ensureSpace(format.Messages, size)
+	case RoundHeaderLen+size > maxRoundLen:
+		return ErrRecordTooLarge
+	}
+	return j.admitRound(format.Messages, RoundHeaderLen+size)
+}

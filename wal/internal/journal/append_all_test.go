@@ -53,6 +53,36 @@ func TestAppendAll_NeverSplitsAList(t *testing.T) {
 	}
 }
 
+func TestCheckSpaceFor_PredictsAppendAll(t *testing.T) {
+	pool, d := waltest.Pool(t), simdisk.New(simdisk.Options{})
+	opts := smallJournal(pool)
+	opts.FileBytes = 256 << 10
+	j, _, _ := openJournal(t, d, opts, 0)
+	w := newWriter(t, d, j)
+	defer w.close()
+	seq := format.Sequence(1)
+	for _, c := range []struct {
+		size int
+		want error
+	}{{12000, nil}, {3000, nil}, {12000, format.ErrRoundFull}, {200 << 10, format.ErrJournalFull}} {
+		list := pair(seq, c.size)
+		recordBytes := 0
+		for _, a := range list {
+			recordBytes += format.RecordSize(len(a.Record.Key), len(a.Record.Value))
+		}
+		predicted, got := j.CheckSpaceFor(len(list), recordBytes), j.AppendAll(list, false)
+		if !errors.Is(predicted, c.want) || !errors.Is(got, c.want) {
+			t.Fatalf("%d bytes: predicted %v and got %v, want %v", c.size, predicted, got, c.want)
+		}
+		if got == nil {
+			seq++
+		}
+		if c.size == 12000 {
+			w.round(0)
+		}
+	}
+}
+
 func TestAppendAll_UsesTheReserveOnlyIfAsked(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
 	j, _, _ := openJournal(t, d, smallJournal(waltest.Pool(t)), 0)
