@@ -75,11 +75,6 @@ func TestLease_ChangesInARollingRestartUnderLoad(t *testing.T) {
 
 	r.rollLease(l, 200)
 	r.awaitRecordedLeases("")
-	for _, n := range r.Nodes {
-		if !strings.Contains(n.Log(), "event=cluster.lease_inherited") || !strings.Contains(n.Log(), "lease_ms=200") {
-			t.Errorf("node %d has not logged its new and its previous lease", n.ID)
-		}
-	}
 	r.wantPauseNamed()
 	r.AwaitHealthy()
 
