@@ -75,6 +75,12 @@ func TestLease_ChangesInARollingRestartUnderLoad(t *testing.T) {
 
 	r.rollLease(l, 200)
 	r.awaitRecordedLeases("")
+	for i := range r.Nodes {
+		if !logged(t, r, i, "event=broker.starting", "lease_ms=200") ||
+			!logged(t, r, i, "event=cluster.lease_inherited", "previous=5s") {
+			t.Errorf("node %d has not logged its new and its previous lease", i)
+		}
+	}
 	r.wantPauseNamed()
 	r.AwaitHealthy()
 
