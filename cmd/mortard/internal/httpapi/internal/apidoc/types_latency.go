@@ -23,6 +23,7 @@ var latencyTypes = map[string]goType{
 	"diagnosis.LatencyCounters":  {"A node's counts and times since it started", fields{"started_at": timestamp}},
 	"diagnosis.CPUCounters":      {about: "How the process got its CPU time. Figures that the kernel lacks are 0"},
 	"diagnosis.FollowerCounters": {about: "What this node measured of a follower while it led"},
+	"diagnosis.LeaseCounters":    {about: "How often a node has lost its leader lease since the process started"},
 	"diagnosis.TopicCounters":    {about: "The publish requests to a topic"},
 	"stat.Distribution": {"A histogram of durations", fields{
 		"counts": doc("The events in each bucket. The first ends at 25 µs, each doubling after it has four buckets " +
