@@ -44,12 +44,13 @@ func (r *rig) dropLeadersPackets() {
 
 // The test needs no clock to tell a client that hears of the election from one that searches after a timeout. A search
 // needs a new connection, and the other nodes get none until every client has left the silent leader.
+//
+// A client that is replacing its watcher at that moment would fail. The tests of this package therefore run one at a
+// time: this process carries every connection, and must not delay a response to WATCH by seconds.
 func TestFailover_EveryClientResumesInOrderWithNothingLostOrStoredTwice(t *testing.T) {
-	t.Parallel()
 	kit := buildKit(t)
 	for _, f := range faults {
 		t.Run(f.name, func(t *testing.T) {
-			t.Parallel()
 			tb := newTable(startRig(t, kit, f.usesTLS))
 			tb.awaitWatchers(tb.start(sessionRoles))
 			tb.start(otherRoles)

@@ -40,7 +40,6 @@ var slowdowns = []struct {
 }
 
 func TestSlowLeader_NoClientReconnectsAndNoGroupRebalances(t *testing.T) {
-	t.Parallel()
 	tb := newTable(startRig(t, buildKit(t), false))
 	tb.awaitWatchers(tb.start(sessionRoles))
 	tb.start(otherRoles)
@@ -66,10 +65,12 @@ func TestSlowLeader_NoClientReconnectsAndNoGroupRebalances(t *testing.T) {
 	tb.finish()
 }
 
-// followsRefusal reports whether a reader has logged a follower's refusal, or the end of an outage. In a refusal, it is
-// the node that sends the reader away. An outage with another cause has a line of its own.
+// followsRefusal reports whether a reader has logged the refusal of a follower that has fallen behind, or what follows
+// from one. It is then the node that sends the reader away. An outage with another cause has a line of its own.
 func followsRefusal(line clientapp.Line) bool {
-	return strings.Contains(line.Text, "FETCH: STALE_LEADER_EPOCH") || strings.Contains(line.Text, "connected again")
+	return slices.ContainsFunc([]string{
+		"FETCH: STALE_LEADER_EPOCH", "FETCH: CATCHUP_REQUIRED", "reading from a node that may lack", "connected again",
+	}, func(part string) bool { return strings.Contains(line.Text, part) })
 }
 
 // memberships describes each group by its epochs, and by its member's id and connection.
