@@ -463,7 +463,9 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 	switch ev.kind {
 	case nodeEventPeerMessage:
 		n.announcer.onPeerMessage(now, ev.from)
-		n.stateMachine.Receive(now, ev.from, *ev.message)
+		if !n.reopener.mustIgnore(ev.message) {
+			n.stateMachine.Receive(now, ev.from, *ev.message)
+		}
 	case nodeEventPeerConnected:
 		n.stateMachine.Connected(now, ev.from)
 	case nodeEventPeerDisconnected:

@@ -272,6 +272,9 @@ func TestNode_ANewNodeWithAFullDiskJoinsWhenThereIsRoom(t *testing.T) {
 		st := c.nodes[full].Status()
 		return st.Cluster != (replica.ClusterID{}) && st.Reopening && !st.Failed
 	})
+	if epoch := c.nodes[full].Status().Epoch; epoch > 1 {
+		t.Errorf("it has promised epoch %d, so a restart would report its journal as lost", epoch)
+	}
 	f[full].fill(false)
 	c.waitStanding(full, replica.Voter)
 	c.stop(2)

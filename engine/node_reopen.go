@@ -29,9 +29,11 @@ type engineReopener struct {
 	deliverResult func(*Engine, error)
 
 	everOpened bool // an engine has been opened, or is being opened
-	inProgress bool // the engine is being opened
-	startedAt  time.Duration
-	openEngine func() (*Engine, error)
+	// createsLogs is set if the last reopening that began is the node's first opening.
+	createsLogs bool
+	inProgress  bool // the engine is being opened
+	startedAt   time.Duration
+	openEngine  func() (*Engine, error)
 	// closingEngine is the previous engine until it is closed. The attempt's goroutine clears it.
 	closingEngine atomic.Pointer[Engine]
 	// waitingForSpace is set if the disk was full. The next attempt is due at retryAt, after a pause of backoff.
@@ -44,6 +46,7 @@ type engineReopener struct {
 
 // begin makes the first attempt to open the engine with open.
 func (r *engineReopener) begin(now time.Duration, open func() (*Engine, error)) {
+	r.createsLogs = !r.everOpened
 	r.everOpened, r.inProgress, r.startedAt, r.openEngine = true, true, now, open
 	r.startAttempt()
 }
@@ -81,6 +84,17 @@ func (r *engineReopener) finishAttempt(now time.Duration, err error) bool {
 	}
 	r.inProgress, r.backoff = false, 0
 	return true
+}
+
+// mustIgnore reports whether the node must drop a peer's message, because a full disk has kept it from creating its
+// logs. A start takes a promise as proof that the logs existed, and would report them as lost.
+func (r *engineReopener) mustIgnore(m *replica.Message) bool {
+	switch m.Kind {
+	case replica.KindProbe, replica.KindProbeAck, replica.KindForm, replica.KindFormAck:
+		return false
+	default:
+		return r.createsLogs && r.backoff > 0
+	}
 }
 
 // isAttemptRunning reports whether an attempt to open the engine is running now.
