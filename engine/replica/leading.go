@@ -337,7 +337,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s := &n.leadership.logProgress[log]
 	moved := p.Commit > s.commitIndex || !s.progressKnown
 	if s.progressKnown && moved {
-		n.outage.onCommit(log)
+		n.outage.onCommit(log, n.leadership.readOnly)
 	}
 	s.progressKnown = true
 	s.lastIndex, s.commitIndex = p.Last, max(s.commitIndex, p.Commit)

@@ -11,7 +11,7 @@ import (
 // A leader that refuses all writes still sends heartbeats, so its followers would never elect another. It resigns in
 // each of these states, once that has lasted for a while during which the other two nodes could serve without it:
 //
-//   - A log commits nothing, because its connections are cut or the network drops large packets.
+//   - A log commits too little for it to serve, because its connections are cut or the network drops large packets.
 //   - The responses to its heartbeats arrive too late to renew its lease.
 //   - Its disk is full or one of its loops is stalled, and no follower qualifies for the usual handover.
 //
@@ -86,18 +86,39 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 	if overdue(&w.withoutLease, n.now >= n.LeaseEnd(), !mutant.Is("leader-without-lease-stays"), maxOutage) {
 		cause = outageCause{event: EventLeaseNotRenewed}
 	}
+	othersCanCommit := !fullFollowerMayBlockCommits(n)
 	for log := range n.leadership.logProgress {
-		isFull := func(p peerState) bool { return spaceOfLog(log, p.devices, p.diskSpace).Full }
-		if overdue(&w.withoutCommitByLog[log], n.leadership.logProgress[log].awaitingCommit,
-			!slices.ContainsFunc(n.peers, isFull), stepDownQuorumTimeoutMultiple*n.cfg.QuorumTimeout) {
+		awaitingCommit := n.leadership.logProgress[log].awaitingCommit
+		if !awaitingCommit && n.leadership.readOnly {
+			continue // the log keeps its count, because its probe round may not get through either
+		}
+		limit := stepDownQuorumTimeoutMultiple * n.cfg.QuorumTimeout
+		if overdue(&w.withoutCommitByLog[log], awaitingCommit, othersCanCommit, limit) {
 			cause = outageCause{event: EventMuffled}
 		}
 	}
 	return cause, cause.event != 0
 }
 
-// onCommit restarts the count of a log whose commit index has advanced, and resets the backoff.
-func (w *outageWatch) onCommit(log int) { w.withoutCommitByLog[log], w.backoff = 0, 0 }
+// onCommit restarts the count of a log whose commit index has advanced, and resets the backoff. A commit does not count
+// while the leader is read-only: a catch-up can carry a few rounds to a follower that the log's connection cannot reach.
+func (w *outageWatch) onCommit(log int, readOnly bool) {
+	if !readOnly {
+		w.withoutCommitByLog[log], w.backoff = 0, 0
+	}
+}
+
+// fullFollowerMayBlockCommits reports whether a log with uncommitted rounds has no space on a follower. The other two
+// nodes could not commit in that log, so they would refuse writes too.
+func fullFollowerMayBlockCommits(n *Node) bool {
+	for log := range n.leadership.logProgress {
+		isFull := func(p peerState) bool { return spaceOfLog(log, p.devices, p.diskSpace).Full }
+		if n.leadership.logProgress[log].awaitingCommit && slices.ContainsFunc(n.peers, isFull) {
+			return true
+		}
+	}
+	return false
+}
 
 // followersCanElect reports whether the other two nodes could elect a leader without this one. A follower that this
 // leader cannot reach counts if the other follower reaches it.

@@ -115,3 +115,55 @@ func TestOutage_AFollowerReportsWhetherItReachesAThirdVoter(t *testing.T) {
 		}
 	}
 }
+
+// reportLog reports where one log of a leader is.
+func (s *nodeRig) reportLog(log int, last, commit Index) {
+	s.do(func(now time.Duration) {
+		s.n.Progress(now, log, &Progress{Epoch: s.n.persistentState.Promised, Leading: true, Last: last, Commit: commit})
+	})
+}
+
+func TestOutage_OnlyCommitsOfAWritableLeaderRestartTheCount(t *testing.T) {
+	full := Space{Full: true}
+	firstLogFull := []DeviceSpace{{full, []int{0}}, {roomy, []int{1}}}
+	for name, c := range map[string]struct {
+		eachSecond func(s *nodeRig, second Index)
+		devices    []DeviceSpace // of node 3
+		resigns    bool
+	}{
+		"a catch-up commits one round now and then": {
+			eachSecond: func(s *nodeRig, second Index) { s.reportLog(0, 100, 9+second/7) }, resigns: true,
+		},
+		"a catch-up commits every round, but the next one stalls": {
+			eachSecond: func(s *nodeRig, second Index) { s.reportLog(0, 10+second/8, 9+(second+1)/8) }, resigns: true,
+		},
+		"a slow log keeps the leader writable": {
+			eachSecond: func(s *nodeRig, second Index) { s.reportLog(0, 100, 9+second) },
+		},
+		"one log is slow, and a full follower blocks the other": {
+			eachSecond: func(s *nodeRig, second Index) {
+				s.reportLog(0, 10, 9)
+				s.reportLog(1, 100, 9+second)
+			},
+			devices: firstLogFull,
+		},
+	} {
+		s := leadingTwoVoters(t)
+		began := s.now
+		for beat := time.Duration(0); beat < time.Minute && s.n.role == leader; beat += DefaultHeartbeat {
+			if beat%time.Second == 0 {
+				c.eachSecond(s, Index(beat/time.Second))
+			}
+			two := Message{Kind: KindHeartbeatAck, Epoch: s.n.persistentState.Promised, Sent: s.now, Instance: 2, Space: roomy}
+			three := two
+			three.Instance, three.Devices = 3, c.devices
+			s.recv(2, two)
+			s.recv(3, three)
+			s.advanceTime(DefaultHeartbeat)
+		}
+		took := s.now - began
+		if s.saw(EventMuffled) != c.resigns || took < maxOutage || (c.resigns && took > maxOutage+2*time.Second) {
+			t.Errorf("%s: after %v it is %s", name, took, s.n.Role())
+		}
+	}
+}
