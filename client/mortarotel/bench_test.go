@@ -48,6 +48,7 @@ func (w workload) cpuPerMessage(ctx context.Context, b *testing.B, s sender) flo
 // alternate, so that both see the same machine. It reports the quartiles of the extra time.
 func BenchmarkUnsampled(b *testing.B) {
 	record := client.Record{Value: make([]byte, 100)}
+	large := client.Record{Value: make([]byte, 1024)}
 	batch := slices.Repeat([]client.Record{record}, 500)
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.NeverSample())))
 	ctx, _ := provider.Tracer("").Start(b.Context(), "request")
@@ -57,6 +58,7 @@ func BenchmarkUnsampled(b *testing.B) {
 			return err
 		}},
 		{"SendFunc", 20_000, 1, func(ctx context.Context, s sender) error { return s.SendFunc(ctx, record, nil) }},
+		{"SendFunc1KiB", 5_000, 1, func(ctx context.Context, s sender) error { return s.SendFunc(ctx, large, nil) }},
 		{"SendBatch", 40, len(batch), func(ctx context.Context, s sender) error {
 			_, err := s.SendBatch(ctx, batch)
 			return err
