@@ -158,6 +158,29 @@ func TestLists_AreSortedByAFigureAcrossPages(t *testing.T) {
 	c.eventually("GET groups?sort=due&offset=1", "groups.0.topic=c", "groups.1.topic=a")
 }
 
+func TestLists_AreSortedByTimeLagAcrossPages(t *testing.T) {
+	t.Parallel()
+	s := startGroupSite(t)
+	// Neither the names nor the numbers of messages have this order.
+	for _, topic := range []struct {
+		name     string
+		messages int
+	}{{"b", 1}, {"c", 3}, {"a", 2}} {
+		path := "topics/" + topic.name
+		s.api.ok("PUT "+path, `{"partitions":1}`)
+		s.api.ok("PUT "+path+"/groups/g", "")
+		s.fill(topic.name, 0, topic.messages, "k")
+		s.api.ok("POST "+path+"/kafka-groups/"+topic.name+"/reset", `{"to":"earliest","create":true}`)
+		time.Sleep(200 * time.Millisecond) // the next topic's messages are younger
+	}
+	for _, list := range []string{"groups", "kafka-groups"} {
+		for offset, topic := range []string{"b", "c", "a"} {
+			s.api.eventually(fmt.Sprintf("GET %s?node=leader&sort=lag_ms&limit=1&offset=%d", list, offset),
+				"groups.0.topic="+topic, "total=3")
+		}
+	}
+}
+
 // With TLS on the client port alone, requests are relayed without their tokens.
 func TestNode_AFollowerRelaysToTheLeaderWithTheCallersGrants(t *testing.T) {
 	t.Parallel()

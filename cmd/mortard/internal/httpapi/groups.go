@@ -33,7 +33,7 @@ type groupState struct {
 type sortedGroupsInput struct {
 	Paging
 	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
-	Sort  string `query:"sort" enum:"name,due" default:"name" doc:"A figure sorts largest first, as of the last 1 to 10 s"`
+	Sort  string `query:"sort" enum:"name,due,lag_ms" default:"name" doc:"A figure sorts largest first, as of the last 1 to 10 s"`
 }
 
 func (a *API) listGroups(ctx context.Context, in *sortedGroupsInput) (groupList, error) {

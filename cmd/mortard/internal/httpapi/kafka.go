@@ -16,7 +16,7 @@ import (
 type listKafkaGroupsInput struct {
 	Paging
 	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
-	Sort  string `query:"sort" enum:"name,lag" default:"name" doc:"The order; lag sorts largest first"`
+	Sort  string `query:"sort" enum:"name,lag,lag_ms" default:"name" doc:"The order; a figure sorts largest first"`
 }
 
 type kafkaGroupList struct {
@@ -71,6 +71,9 @@ func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (ka
 	slices.SortStableFunc(all, func(a, b kafkaGroup) int {
 		if in.Sort == "lag" && a.Lag != b.Lag {
 			return cmp.Compare(b.Lag, a.Lag)
+		}
+		if x, y := sortableLag(a.LagMs), sortableLag(b.LagMs); order(in.Sort) == byTimeLag && x != y {
+			return cmp.Compare(y, x)
 		}
 		return cmp.Compare(a.Group, b.Group)
 	})

@@ -17,6 +17,7 @@ const (
 	byDiskBytes order = "disk_bytes"
 	byMessages  order = "messages"
 	byDue       order = "due"
+	byTimeLag   order = "lag_ms"
 )
 
 // ranked is an entry with the figure to sort by.
@@ -32,25 +33,40 @@ func (r ranked) compare(o ranked) int {
 	return r.entry.compare(o.entry)
 }
 
-func (by order) rank(e entry, diskBytes, messages, due uint64) ranked {
+// figures are what an entry can be sorted by. A topic has the first two, and a group the others.
+type figures struct {
+	diskBytes, messages, due, lagMs uint64
+}
+
+// sortableLag counts an unknown time lag as none.
+func sortableLag(ms *int64) uint64 {
+	if ms == nil {
+		return 0
+	}
+	return uint64(max(*ms, 0))
+}
+
+func (by order) rank(e entry, f figures) ranked {
 	switch by {
 	case byDiskBytes:
-		return ranked{e, diskBytes}
+		return ranked{e, f.diskBytes}
 	case byMessages:
-		return ranked{e, messages}
+		return ranked{e, f.messages}
 	case byDue:
-		return ranked{e, due}
+		return ranked{e, f.due}
+	case byTimeLag:
+		return ranked{e, f.lagMs}
 	default:
 		return ranked{e, 0}
 	}
 }
 
 func (by order) rankTopic(t *admin.Topic) ranked {
-	return by.rank(entry{t.Name, ""}, t.DiskBytes, t.Messages, 0)
+	return by.rank(entry{t.Name, ""}, figures{diskBytes: t.DiskBytes, messages: t.Messages})
 }
 
 func (by order) rankGroup(g *admin.Group) ranked {
-	return by.rank(entry{g.Topic, g.Group}, 0, 0, g.Due)
+	return by.rank(entry{g.Topic, g.Group}, figures{due: g.Due, lagMs: sortableLag(g.LagMs)})
 }
 
 // sortEntries takes the figures from the shared statistics, except those of the spread topics and their groups.
@@ -77,7 +93,7 @@ func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry
 		var ok bool
 		if list[i], ok = whole[e]; !ok {
 			t, g := census.Topics[e.topic], census.Groups[monitor.Name{Topic: e.topic, Group: e.group}]
-			list[i] = by.rank(e, t.DiskBytes, t.Messages, g.Due)
+			list[i] = by.rank(e, figures{t.DiskBytes, t.Messages, g.Due, sortableLag(&g.LagMs)})
 		}
 	}
 	slices.SortFunc(list, ranked.compare)

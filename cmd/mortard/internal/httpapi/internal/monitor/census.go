@@ -37,6 +37,8 @@ type Topic struct {
 // Group has the figures of a consumer group.
 type Group struct {
 	Due uint64
+	// LagMs is the time lag, or 0 if that is unknown.
+	LagMs int64
 	// Stall is nil if the group moves or has no work, and on a follower.
 	Stall *stat.Stall
 	// OldestDue and LimitedBy are set only for a work queue, on the leader.
@@ -123,7 +125,8 @@ func (c *Census) include(s *coord.Stats) {
 		g := &s.Groups[i]
 		name := Name{g.Topic, g.Name, strings.HasPrefix(g.State, stat.KafkaStatePrefix)}
 		c.Groups[name] = Group{
-			Due: g.Due, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy, acknowledged: g.Acknowledged,
+			Due: g.Due, LagMs: g.LagMs, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
+			acknowledged: g.Acknowledged,
 		}
 		c.groupPartitions += len(g.Parts)
 	}
