@@ -3,6 +3,7 @@
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
+import { cutOffTables } from "./layout.js";
 
 const { CHROMIUM, MARKUP = "", ADMIN, MORTARMQ_SCREENSHOTS } = process.env;
 
@@ -33,6 +34,7 @@ async function visit(token) {
     assert.equal(await page.locator(":is(main, dialog) :is(img, script)").count(), 0, `${name}: markup became elements`);
     const path = `${MORTARMQ_SCREENSHOTS}/delayed-${name}.png`;
     if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path, fullPage: !await modal.count() });
+    problems.push(...(await cutOffTables(page)).map((problem) => `${name}: ${problem}`));
   }
   return { page, list, modal, press, rowOf, look };
 }
@@ -127,12 +129,63 @@ async function listTheFullestBudgetFirst({ page, look }) {
   await look("memory");
 }
 
+const longName = "eu-west.payments.settlement-reconciliation.v2";
+
+/**
+ * Replaces the entries of a list in the API's responses.
+ * @param {Tab["page"]} page
+ * @param {string} route
+ * @param {string} field
+ * @param {(first: object) => object[]} entries gets the first real entry, if there is one
+ */
+const replaceList = (page, route, field, entries) => page.route(`**/api/v1/${route}?*`, async (request) => {
+  const json = await (await request.fetch()).json();
+  const list = entries(json[field][0]);
+  await request.fulfill({ json: { ...json, [field]: list, total: list.length } });
+});
+
+/** @param {Tab} tab */
+async function sortLargeGroupsByTimeLag({ page, look }) {
+  const large = { topic: longName, member_count: 1000, stall: { reason: "open_transaction" } };
+  await replaceList(page, "groups", "groups", (real) => [
+    { ...real, ...large, group: `a.${longName}`, lag_ms: 1000, due: 999_999_999, in_flight: 999_999, dlq: 999_999 },
+    { ...real, group: "latest", lag_ms: 3_599_000, due: 1 },
+    { ...real, group: "b.unknown", lag_ms: undefined },
+  ]);
+  await replaceList(page, "kafka-groups", "groups", () => [{ ...large, group: "kafka", type: "consumer", lag: 5, lag_ms: 2000 }]);
+  await page.getByRole("link", { name: "Groups" }).click();
+  await page.getByRole("row").nth(1).getByText(`a.${longName}`).waitFor();
+  await page.getByLabel("Order").selectOption("By time lag");
+  for (const [i, group] of ["latest", "kafka", `a.${longName}`, "b.unknown"].entries()) {
+    await page.getByRole("row").nth(i + 1).getByRole("link", { name: group, exact: true }).waitFor();
+  }
+  await look("large-groups");
+}
+
+/** @param {Tab} tab */
+async function fitLargeTopicsAndConnections({ page, look }) {
+  await replaceList(page, "topics", "topics", (real) => [
+    { ...real, name: longName, index: true, durability: "memory", messages: 99_999_999_999, disk_bytes: 9e12, partitions: 10_000 },
+  ]);
+  await replaceList(page, "connections", "connections", () => [{
+    client: longName, user: longName, addr: "[2001:db8:85a3:1234:5678:8a2e:370:7334]:54321", transport: "websocket",
+    age_s: 3599, bytes_in: 9e11, bytes_out: 9e11,
+  }]);
+  for (const [name, text] of [["Topics", "indexed"], ["Connections", "54321"]]) {
+    await page.getByRole("navigation").getByRole("link", { name }).click();
+    await page.getByRole("row").getByText(text).waitFor();
+    await look(`large-${name.toLowerCase()}`);
+  }
+}
+
 try {
   const tab = await visit("root");
   await tab.list.waitFor(); // signing in reloads the page
   await searchThroughEmptyPages(tab);
   await renderTheSameMarkupTwice(tab);
   await listTheFullestBudgetFirst(tab);
+  await sortLargeGroupsByTimeLag(tab);
+  await fitLargeTopicsAndConnections(tab);
   await tab.page.unrouteAll({ behavior: "wait" });
   await tab.page.close();
   await pageThroughWithoutTheGrantToCancel();

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
+import { cutOffTables } from "./layout.js";
 
 const { CHROMIUM, MARKUP = "", TOKEN = "", ADMIN, MORTARMQ_SCREENSHOTS } = process.env;
 
@@ -63,6 +64,7 @@ async function look(name) {
     const path = `${MORTARMQ_SCREENSHOTS}/groups-${name}${suffix}.png`;
     if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path, fullPage: !await modal.count() });
   }
+  problems.push(...(await cutOffTables(page)).map((problem) => `${name}: ${problem}`));
 }
 
 /** @param {string} token */
@@ -107,11 +109,19 @@ async function seeWhoOwnsAKafkaPartition() {
   await open("Overview");
 }
 
+/** The groups got their first unfinished messages in this order, which is neither that of names nor of due counts. */
+async function sortByTimeLag() {
+  await main.getByLabel("Order").selectOption("By time lag");
+  for (const [i, group] of [MARKUP, "resizers", "counters"].entries()) await see(group, main.locator("tbody tr").nth(i));
+  await look("list-by-time-lag");
+}
+
 async function freeAStuckKey() {
   await open("Groups");
   await see("stuck key", rowOf("workers"));
   await see("work queue", rowOf("workers"));
   await look("list");
+  await sortByTimeLag();
   await open("Overview");
   await see("iB", tile("Free disk"));
   await follow("workers", main.getByRole("note").filter({ hasText: "a key is stuck" }));

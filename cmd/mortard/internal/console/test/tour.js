@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
+import { cutOffTables } from "./layout.js";
 
 const { CHROMIUM, MARKUP, TOKEN, ADMINS, PIDS, MORTARMQ_SCREENSHOTS } = process.env;
 /** The nodes' admin addresses and process ids, by node id. */
@@ -78,6 +79,7 @@ async function look(name) {
     if (width > viewport.width) problems.push(`${name}${suffix}: the page is ${width} pixels wide`);
     if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path: `${MORTARMQ_SCREENSHOTS}/${name}${suffix}.png`, fullPage: !await modal.count() });
   }
+  problems.push(...(await cutOffTables(page)).map((problem) => `${name}: ${problem}`));
 }
 
 async function searchFor(text) {

@@ -231,8 +231,8 @@ export function facts(className, entries) {
   return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, term(name), h("dd", {}, value))));
 }
 
-/** Columns of names that users chose. They wrap, so that a long one does not push the figures out of view. */
-const nameColumns = new Set(["Name", "Topic", "Group", "Client", "Header"]);
+/** Columns of names and addresses that users chose. They wrap, so that a long one does not push the figures out of view. */
+const nameColumns = new Set(["Name", "Topic", "Group", "Client", "Header", "User", "Instance id", "Address", "Client address"]);
 
 /**
  * Returns a table whose rows become cards on a narrow screen, each headed by its first cell.

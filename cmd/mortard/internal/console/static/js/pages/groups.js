@@ -83,6 +83,16 @@ async function firstGroups(route, signal, query, wanted) {
 }
 
 /**
+ * The orders of a list of groups, by the parameter sort of /groups. A figure sorts largest first.
+ * @type {Record<string, {label: string, kafkaSort: string, figure: (g: ListedGroup) => number}>}
+ */
+const orders = {
+  name: { label: "By name", kafkaSort: "", figure: () => 0 },
+  lag_ms: { label: "By time lag", kafkaSort: "lag_ms", figure: (g) => g.lag_ms ?? 0 },
+  due: { label: "By due", kafkaSort: "lag", figure: due },
+};
+
+/**
  * Returns a page of the native and the Kafka groups together. It takes the parameters of /groups.
  * @param {AbortSignal | undefined} signal
  * @param {Query} query
@@ -91,13 +101,13 @@ async function firstGroups(route, signal, query, wanted) {
 export async function allGroups(signal, query) {
   const offset = Number(query.offset ?? 0);
   const end = offset + Number(query.limit);
-  const byDue = query.sort === "due";
-  const kafka = await firstGroups("/kafka-groups", signal, { ...query, sort: byDue ? "lag" : "" }, end)
+  const { kafkaSort, figure } = orders[String(query.sort)] ?? orders.name;
+  const kafka = await firstGroups("/kafka-groups", signal, { ...query, sort: kafkaSort }, end)
     .catch(() => firstGroups("/kafka-groups", signal, { ...query, sort: "" }, Infinity)); // a leader of release 0.3.0 cannot sort them
   if (!kafka.total) return get("/groups", signal, query);
   const native = await firstGroups("/groups", signal, query, end);
   const groups = [...native.groups, ...kafka.groups]
-    .sort((a, b) => (byDue && due(b) - due(a)) || Number(a.group > b.group) - Number(a.group < b.group));
+    .sort((a, b) => figure(b) - figure(a) || Number(a.group > b.group) - Number(a.group < b.group));
   return { ...native, groups: groups.slice(offset, end), total: native.total + kafka.total };
 }
 
@@ -119,18 +129,16 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   Type: typeName,
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
-  "#Due": (g) => ("due" in g ? count(g.due) : kafkaLag(g)),
-  "#Total lag": totalLag,
   "#Time lag": timeLag,
+  "#Due": (g) => ("due" in g ? count(g.due) : kafkaLag(g)),
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
-  "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),
   "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),
 }, noneVisible("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
 
-const orders = { name: "By name", due: "By due" };
+const orderLabels = Object.fromEntries(Object.entries(orders).map(([sort, { label }]) => [sort, label]));
 
 /** @param {Visit} visit */
 export const groupsPage = ({ signal }) => [
   heading("Consumer groups", "", button("Create queue", () => createQueue(), "primary")),
-  pagedList(signal, { route: allGroups, filter: "Group or topic", choice: { name: "sort", label: "Order", options: orders } }, groupTable),
+  pagedList(signal, { route: allGroups, filter: "Group or topic", choice: { name: "sort", label: "Order", options: orderLabels } }, groupTable),
 ];
