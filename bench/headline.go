@@ -26,5 +26,5 @@ func headlineStallRow() *row {
 		extra: true, headline: true}
 }
 
-// HeadlineRows returns those of VersusRows that make up the README's table.
+// HeadlineRows returns those of VersusRows that compare latency with Kafka's in two short runs.
 func HeadlineRows() []string { return rowNames(func(r *row) bool { return r.headline }) }

@@ -36,7 +36,7 @@ var rowInventory = []inventoryEntry{
 	{tmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
 	{preadRow, "delivery-1000 without io_uring."},
 	{"trace-*", "delivery-100000 beside an independent writer, with a line for each turn."},
-	{"headline-*", "The README's table: a steady load, and a stalling disk as root. ROWS=headline selects both."},
+	{"headline-*", "Latency beside Kafka's: on one node, and with a stalling disk as root. ROWS=headline selects both."},
 	{"backlog-100b backlog-1k", "A new consumer group reads a cached backlog. RocketMQ's is a quarter of the size."},
 	{"backlog-first-read backlog-beyond-memory", "The first read of a new backlog."},
 	{"transactions-100", "One Kafka producer commits 100 messages of 1 KiB at a time."},

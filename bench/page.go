@@ -17,6 +17,8 @@ import (
 // pageSection is a generated part of a page. It lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
 type pageSection struct {
 	name, text string
+	// merge, if set, makes the text from that which the page has now.
+	merge func(old string) string
 	// charts appear above the text. Their files are in docs/images.
 	charts []benchreport.Chart
 	// refusal, if set, says why the run is too short to fill the section.
@@ -48,9 +50,12 @@ func writeSections(path string, sections []pageSection) error {
 		if s.refusal != nil {
 			return fmt.Errorf("section %s of %s: %w", s.name, path, s.refusal)
 		}
-		_, after, found := strings.Cut(rest, end)
+		old, after, found := strings.Cut(rest, end)
 		if !found {
 			return fmt.Errorf("%s lacks the line %s", path, end)
+		}
+		if s.merge != nil {
+			s.text = s.merge(old)
 		}
 		page = before + begin + "\n"
 		for _, c := range s.charts {
@@ -82,55 +87,53 @@ func pageSections(env *Environment, list []*group) []pageSection {
 		shortRunSections(env, others))
 }
 
-// shortRunSections returns the sections of the rows that belong to no suite with sections of its own.
+// shortRunSections returns the sections of the rows that belong to no suite with sections of its own. A run has only
+// those for which it has rows, and each names its run, so that it can be renewed without the others.
 func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
-	add := func(name, text string) {
-		sections = append(sections, pageSection{name: name, text: text})
-	}
 	machine := machineSection(env)
-	base, kafka := ratiosOnly(againstBase.table(list)), ratiosOnly(againstKafka.table(list))
-	if len(base.Rows) > 0 {
-		add("base", base.Markdown()+"\n"+machine)
-	}
-	if len(kafka.Rows) > 0 {
-		losses, others := splitLosses(kafka)
-		add("kafka", others.Markdown()+"\n"+machine)
-		add("kafka-flushing", ratiosOnly(againstFlushingKafka.table(list)).Markdown())
-		sections = append(sections, rateChartSection(list)...)
-		add("losses", losses.Markdown())
-	}
-	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
-		add("throughput", throughputTable(list).Markdown())
-		add("floor", ratiosOnly(floor).Markdown())
-		sections = append(sections, latencySections(latencyLines(list))...)
-		if other := otherTable(list); len(other.Rows) > 0 {
-			add("neighbors", other.Markdown())
+	add := func(name string, t benchreport.Table) {
+		if len(t.Rows) > 0 {
+			sections = append(sections, pageSection{name: name, text: t.Markdown() + "\n" + machine})
 		}
-		add("overview", machine)
+	}
+	add("base", ratiosOnly(againstBase.table(list)))
+	add("kafka-flushing", ratiosOnly(againstFlushingKafka.table(list)))
+	if kafka := ratiosOnly(againstKafka.table(list)); len(kafka.Rows) > 0 {
+		losses, others := splitLosses(kafka)
+		sections = append(sections, rateChartSection(list)...)
+		sections = append(sections, pageSection{name: "kafka", text: others.Markdown() + "\n" + machine},
+			pageSection{name: "losses", text: losses.Markdown()})
+	}
+	if len(sections) == 0 { // MortarMQ's own figures come from a run without another broker
+		add("throughput", throughputTable(list))
+		add("floor", ratiosOnly(againstFloor.table(list)))
+		add("neighbors", otherTable(list))
+		sections = append(sections, latencySections(latencyLines(list), machine)...)
 	}
 	if features := featureTable(list); len(features.Rows) > 0 {
-		add("features", features.Markdown())
-		add("machine", machine)
+		sections = append(sections, pageSection{name: "features", text: features.Markdown()},
+			pageSection{name: "machine", text: machine})
 	}
 	return sections
 }
 
 // latencySections returns the latency until delivery, and that until the response with the charts of both.
-func latencySections(lines []latencyLine) []pageSection {
-	until := func(event string, dropped ...string) string {
+func latencySections(lines []latencyLine, machine string) (sections []pageSection) {
+	add := func(name, event string, charts []benchreport.Chart, dropped ...string) {
 		selected := slices.DeleteFunc(slices.Clone(lines), func(l latencyLine) bool { return l.Until != event })
+		if len(selected) == 0 {
+			return
+		}
 		text := withoutColumns(latencyTable(selected), dropped...).Markdown()
 		if notes := remarkNotes(selected); notes != "" {
 			text += "\n" + notes
 		}
-		return text
+		sections = append(sections, pageSection{name: name, text: text + "\n" + machine, charts: charts,
+			refusal: requireExtent(lines, leastPairs, 0)})
 	}
-	short := requireExtent(lines, leastPairs, 0)
-	return []pageSection{
-		{name: "delivery", text: until(benchreport.Delivery, "Until", "System"), refusal: short},
-		{name: "latency", text: until(benchreport.Publish, "Until"), charts: benchreport.Charts(pointsOf(lines)),
-			refusal: short},
-	}
+	add("delivery", benchreport.Delivery, nil, "Until", "System")
+	add("latency", benchreport.Publish, benchreport.Charts(pointsOf(lines)), "Until")
+	return sections
 }
 
 // withoutColumns drops columns, for a page whose text says what they would.

@@ -50,21 +50,23 @@ func TestTwoRuns_HeadlineHasTheSmallerLeadAndOnlyRepeatedClaims(t *testing.T) {
 	// MortarMQ is slower in the first run, but its lead is larger.
 	first := runAt(1, headlineTurnsOf(steady, 2, 18, 1), headlineTurnsOf(stall, 4, 400, 4))
 	second := runAt(2, headlineTurnsOf(steady, 1, 2, 1), headlineTurnsOf(stall, 4, 100, 8))
-	page := updatedFromTwo(t, pageWith("headline", "headline-leads", "headline-losses", "headline-ratios"), first, second)
+	sections := pageWith("headline", "headline-leads", "headline-losses", steady.name, stall.name)
+	page := updatedFromTwo(t, sections, first, second)
 	t.Log(page)
-	wantAll(t, section(page, "headline"), "| 1.00 / 1.00 | 2.00 / 2.00 | 1.00 / 1.00 |\n", "| 100 / 100 |", "3.0%")
+	wantAll(t, section(page, "headline"), "| 1.00 / 1.00 | 2.00 / 2.00 |\n")
+	wantAll(t, section(page, steady.name), "| 1.00 / 1.00 | 2.00 / 2.00 | 1.00 / 1.00 |\n", "3.0%")
+	wantAll(t, section(page, stall.name), "| 100 / 100 |", "| 0.50 (0.50-0.50) | 1.00 (1.00-1.00) | "+unrepeatedText)
 	leads := section(page, "headline-leads")
-	wantAll(t, leads, "a flushing Kafka", "p50 and p99 under a steady load; p50 and p99 while a disk stalls")
+	wantAll(t, leads, "At 1,000 messages a second, MortarMQ has a lower p50 and p99 than a Kafka that also flushes.")
 	if strings.Contains(leads, "does not flush") || strings.Contains(page, "warming up") {
 		t.Error("the page claims a lead that one run lacks, or calls a warm Kafka cold")
 	}
-	wantAll(t, section(page, "headline-losses"), "does not flush:\n  p50 and p99 under a steady load.")
-	wantAll(t, section(page, "headline-ratios"), "| 0.50 (0.50-0.50) | 1.00 (1.00-1.00) | "+unrepeatedText)
+	wantAll(t, section(page, "headline-losses"), "has a higher p50 and p99 than a Kafka that does not flush.")
 
 	for i := range second.Samples {
 		second.Samples[i].Unsteady = true
 	}
-	wantAll(t, updatedFromTwo(t, pageWith("headline", "headline-leads"), first, second), "still warming up", "No lead")
+	wantAll(t, updatedFromTwo(t, sections, first, second), "still warming up", "No lead")
 }
 
 func TestTwoRuns_ALeadInThroughputMustRepeat(t *testing.T) {
@@ -85,8 +87,8 @@ func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
 		"the same run":        UpdatePageFromTwoRuns(path, whole, whole),
 		"different commits":   UpdatePageFromTwoRuns(path, whole, later),
 		"differ in the turns": UpdatePageFromTwoRuns(path, whole, runAt(2, steady, stall[1:])),
-		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady), runAt(2, steady)),
-		"only 4 turns":        UpdatePageFromTwoRuns(path, runAt(1, steady, stall[1:]), runAt(2, steady, stall[1:])),
+		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady[headlineTurns:]), runAt(2, steady[headlineTurns:])),
+		"only 4 turns":        UpdatePageFromTwoRuns(path, runAt(1, steady[1:], stall), runAt(2, steady[1:], stall)),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

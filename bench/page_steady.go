@@ -29,7 +29,8 @@ func updateSteadyPage(path string, runs []Results) error {
 	return writeSections(path, steadySections(lines, envs...))
 }
 
-// steadySections returns the latencies with the first chart, and the background work with the other charts.
+// steadySections returns the latencies with the first chart, the background work with the other charts, and the
+// README's lines.
 func steadySections(lines []steadyLine, envs ...*Environment) []pageSection {
 	if len(lines) == 0 {
 		return nil
@@ -43,11 +44,17 @@ func steadySections(lines []steadyLine, envs ...*Environment) []pageSection {
 		latency = withoutColumns(latency, "")
 	}
 	machine := machineSection(envs[0], envs[1:]...)
-	return []pageSection{
+	sections := []pageSection{
 		{name: "steady", charts: charts[:1], refusal: refusal,
 			text: latency.Markdown() + "\nTimes are in ms. " + latency.Note + "\n" + machine},
 		{name: "steady-work", charts: charts[1:], refusal: refusal, text: work.Markdown() + "\n" + work.Note},
 	}
+	if text := readmeSteadyLines(lines); text != "" {
+		readme := readmePart(envs[0], readmeSteadyPrefix, text)
+		readme.refusal = refusal
+		sections = append(sections, readme)
+	}
+	return sections
 }
 
 // checkPublishable returns an error if the line is not what its row promises.

@@ -101,7 +101,7 @@ func section(page, name string) string {
 }
 
 func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
-	before := readText(t, "../docs/perf.md")
+	before := readText(t, "../docs/perf.md") + readText(t, "../docs/reference/performance.md")
 	page := updated(t, "perf.md", before, comparedSamples())
 	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
 		"| 100 B | msgs/s | 2.00 (2.00-2.00) | better |",

@@ -27,7 +27,7 @@ Examples:
   make bench ROWS=tail PEERS=kafka  the long run for tail latency; under 40 minutes
   make bench ROWS=steady            4 to 10,000 partitions through the broker's background work; about 24 minutes
   make bench ROWS=headline PEERS=kafka
-                                    the README's table; about 8 minutes
+                                    latency beside Kafka's; about 8 minutes
   make bench ROWS=faults            a cluster with a stalled disk or a failed node; about 7 minutes
   make bench ROWS=failover          only the waits of Go and JavaScript clients for a new leader; about 90 s
   make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
