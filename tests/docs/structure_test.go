@@ -70,7 +70,10 @@ func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
 // Reference pages and the changelog are looked up, not read through, so they may grow. A page of the internals covers a
 // whole subsystem.
 func TestManual_PagesAreShort(t *testing.T) {
-	const maxUserPages, maxUserWords = 32, 32_000
+	const (
+		maxUserPages = 32
+		maxUserWords = 30_359 * 103 / 100 // 3% more than release 0.8.0 had
+	)
 	userPages, userWords := 0, 0
 	for name, p := range manual(t) {
 		words, limit := len(strings.Fields(p.text)), 2000 // as wc -w counts them
