@@ -149,7 +149,7 @@ function replication(c, figures) {
     Node: (n) => row(`Node ${n.node_id}`, n.node_id === (via ?? c.node_id) && muted("(this console)")),
     Role: (n) => (!n.reachable ? badge("unreachable", "bad") : n.node_id === c.leader_id ? badge("leader", "good") : badge("follower")),
     ...(c.nodes.some((n) => figures.rack(n)) && { Rack: (n) => figures.rack(n) ?? muted("–") }),
-    "Client address": (n) => n.client_addr,
+    "Client address": (n) => n.client_addr && breakBeforePort(n.client_addr),
     "#Free disk": (n) => (n.disk_full ? badge("full", "bad") : figures.freeDisk([n])),
     "#Connections": (n) => figures.connections([n]),
     "#Behind": (n) => known(n.lag_bytes, bytes),
@@ -177,4 +177,13 @@ function disks(devices) {
     Shards: (d) => d.shards.join(", "),
     "#Free": (d) => bytes(d.free_bytes),
   }));
+}
+
+/**
+ * Lets an address that does not fit wrap before its port, instead of within it.
+ * @param {string} address
+ */
+function breakBeforePort(address) {
+  const colon = Math.max(address.lastIndexOf(":"), 0);
+  return h("span", {}, address.slice(0, colon), h("wbr", {}), address.slice(colon));
 }
