@@ -67,7 +67,7 @@ var (
 	partitionFirst = gauge("partition_first_seq", "Oldest retained sequence: 0 before the first message, and the last sequence plus 1 if retention has removed all.", "topic", "partition").withoutTotal()
 	partitionLast  = gauge("partition_last_seq", "Last committed sequence.", "topic", "partition").withoutTotal()
 
-	groupLag      = gauge("group_lag", "Largest distance from ack floor to last sequence among the group's partitions. One delayed message holds the floor, so alert on mortarmq_group_due.", "topic", "group").largest()
+	groupLag      = gauge("group_lag", "Largest distance from ack floor to last sequence among the group's partitions. One delayed message holds the floor, so alert on mortarmq_group_lag_seconds.", "topic", "group").largest()
 	groupInFlight = gauge("group_in_flight", "Messages that are delivered and await acknowledgement.", "topic", "group")
 	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
 	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")

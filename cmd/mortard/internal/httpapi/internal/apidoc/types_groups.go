@@ -36,7 +36,7 @@ var groupTypes = map[string]goType{
 		"state": doc("`empty` has no members, and `rebalancing` has an assignment that is not yet confirmed").
 			enum("empty", "rebalancing", "stable", "paused", "deleting"),
 		"lag": doc("The largest number of messages after the ack floor in any partition. " +
-			"One delayed message holds the floor, so alert on `due`"),
+			"One delayed message holds the floor, so alert on `lag_ms`"),
 		"total_lag": doc("The lag of all partitions together, which compares with the `lag` of a Kafka group"),
 		"due":       doc("Messages that are due and not acknowledged, including those in flight"),
 
