@@ -75,7 +75,7 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 		Use:   "describe GROUP",
 		Short: "Show a group's members, progress or settings",
 		Long: `Show a consumer group's summary, partitions and members. In a pipe only the members are printed, with
-the columns below, and the rest goes to standard error. If the group has work and is not moving, the summary
+the columns below, and the rest goes to standard error. If the group is not moving or is late, the summary
 says why. It names a stuck key if you may consume the topic. For a work queue it also shows the job that has
 been due longest, and the limit that holds jobs back, if any. The time lag (lag_ms with --json) is how long
 the oldest unfinished message has been due.

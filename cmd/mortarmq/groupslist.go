@@ -24,7 +24,7 @@ type groupRow struct {
 	State    string    `json:"state"`
 
 	Type  string `json:"type,omitempty" column:"terminal"`
-	Stall string `json:"stall,omitempty" column:"terminal" header:"NOT MOVING"`
+	Stall string `json:"stall,omitempty" column:"terminal" header:"HELD BY"`
 	LagMs *int64 `json:"lag_ms,omitempty" column:"-"`
 }
 
@@ -68,7 +68,7 @@ If a replica group is unreachable, it is named on standard error and the exit co
 Columns: group, topic, lag, state. In a pipe, the lag of a native or share group is that of its largest
 partition, unless you add --total-lag. A terminal and --json show total_lag, the time lag (lag_ms: how long
 the oldest unfinished message has been due), the type (native, or Kafka's classic, consumer or share), and
-the reason if a group is not moving.`,
+the reason if a group is not moving or is late.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --total-lag | sort -k3 -n
   mortarmq groups list --topic orders --json`,

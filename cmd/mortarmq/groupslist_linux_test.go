@@ -25,7 +25,7 @@ func TestGroupsList_ShowsTheSameLagForEveryType(t *testing.T) {
 		})
 		args := []string{"groups", "list", "--admin", node}
 		shown := onTerminal(t, func(terminal *os.File) { run(t.Context(), args, nil, terminal, io.Discard) })
-		want := "GROUP TOPIC TOTAL LAG TIME LAG STATE TYPE NOT MOVING k t 8000 1m30s kafka:empty - - n t " +
+		want := "GROUP TOPIC TOTAL LAG TIME LAG STATE TYPE HELD BY k t 8000 1m30s kafka:empty - - n t " +
 			c.terminal + " - empty"
 		if !strings.Contains(strings.Join(strings.Fields(shown), " "), want) {
 			t.Errorf("on a terminal: got\n%s\nwant %s", shown, want)

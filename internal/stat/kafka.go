@@ -3,6 +3,7 @@ package stat
 import (
 	"cmp"
 	"iter"
+	"slices"
 )
 
 // The types of groups. A share group keeps its positions in native work queues of its name, which have its type too.
@@ -84,19 +85,35 @@ func (t *KafkaTopic) Lag() (total, largest uint64) {
 // Kind returns the group's type. Earlier releases report none, and have only classic groups.
 func (g *KafkaGroup) Kind() string { return cmp.Or(g.Type, TypeClassic) }
 
-// StallIn returns why the group is not moving in one of its topics, as far as the broker can tell, or nil.
-func (g *KafkaGroup) StallIn(t *KafkaTopic) *Stall {
-	var reason StallReason
+// CauseIn returns what holds the group's unread messages in one of its topics. The broker does not see what a Kafka
+// consumer does with its messages, so most causes show only in the time lag. For the others, isCertain is set.
+func (g *KafkaGroup) CauseIn(t *KafkaTopic) (_ *Cause, isCertain bool) {
+	isAssigned := slices.ContainsFunc(t.Partitions, func(p KafkaPartition) bool { return p.Member != "" })
+	hasUnownedLag := slices.ContainsFunc(t.Partitions, func(p KafkaPartition) bool { return p.Member == "" && p.Lag > 0 })
+	// With these assignors the members stop reading until all have rejoined, but are still listed as owners.
+	isEager := g.Kind() == TypeClassic && slices.Contains([]string{"range", "roundrobin", "sticky"}, g.Protocol)
 	switch {
+	case g.State == "rebalancing" && (hasUnownedLag || isEager):
+		return CauseRebalancing, true
 	case g.State == "empty" && g.ProtocolType != "": // consumers that assign partitions themselves never join
-		reason = StallNoMembers
-	case g.State == "rebalancing":
-		reason = StallRebalancing
+		return CauseNoMembers, true
+	case len(g.Members) > 0 && !isAssigned: // its members have left this topic
+		return CauseNoMembers, false
 	}
+	return CauseConsumers, false
+}
+
+// StallIn returns why the group is not moving or is late in one of its topics, or nil.
+func (g *KafkaGroup) StallIn(t *KafkaTopic) *Stall {
+	cause, isCertain := g.CauseIn(t)
 	var s Stall
 	for _, p := range t.Partitions {
-		if p.Lag > 0 && p.Member == "" {
-			s.Add(Stall{Reason: reason, Messages: p.Lag, Partitions: 1, Partition: p.Partition})
+		isLate := p.LagMs != nil && *p.LagMs > LateAfter.Milliseconds()
+		if isLate || (isCertain && p.Lag > 0) {
+			s.Add(Stall{
+				Reason: cause.Stall, Wait: cause.Wait, Late: !isCertain,
+				Messages: p.Lag, Partitions: 1, Partition: p.Partition,
+			})
 		}
 	}
 	return s.Explained()
@@ -134,11 +151,15 @@ func MarkShareGroups(groups []Group, kafka []KafkaGroup) []Group {
 	return groups
 }
 
-// Stall is StallIn for all of the group's topics together.
-func (g *KafkaGroup) Stall() *Stall {
-	var sum Stall
+// Stall is StallIn for all of the group's topics together. A share group has the stalls of its work queues.
+func (g *KafkaGroup) Stall(queueStalls []*Stall) *Stall {
+	stalls := slices.Clone(queueStalls)
 	for i := range g.Topics {
-		if s := g.StallIn(&g.Topics[i]); s != nil {
+		stalls = append(stalls, g.StallIn(&g.Topics[i]))
+	}
+	var sum Stall
+	for _, s := range stalls {
+		if s != nil {
 			sum.Add(*s)
 		}
 	}

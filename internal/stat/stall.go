@@ -3,12 +3,14 @@ package stat
 import (
 	"cmp"
 	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
 // StallReason says why a consumer group is not moving.
 type StallReason string
 
-// The reasons. StallCauses explains each.
+// The reasons. Causes explains each.
 const (
 	StallPaused      StallReason = "paused"
 	StallUnconfirmed StallReason = "unconfirmed"
@@ -19,6 +21,7 @@ const (
 	StallDeadLetters StallReason = "dead_letters"
 	StallOpenLimit   StallReason = "open_limit"
 	StallRebalancing StallReason = "rebalancing"
+	StallConnection  StallReason = "connection"
 	StallNoCredit    StallReason = "no_credit"
 	StallTransaction StallReason = "open_transaction"
 	StallDelayed     StallReason = "delayed"
@@ -26,38 +29,18 @@ const (
 	StallInFlight    StallReason = "in_flight"
 )
 
-// StallCause is a reason with its text for people.
-type StallCause struct {
-	Reason         StallReason
-	Detail, Remedy string
-}
-
-// StallCauses has every reason. A group whose partitions have several reports the first.
-var StallCauses = []StallCause{
-	{StallPaused, "the group is paused", "Resume the group."},
-	{StallUnconfirmed, "the spread topic's settings are not confirmed yet", "Check that the controller is running."},
-	{StallReadOnly, "the broker cannot record deliveries", "Check the cluster's health."},
-	{StallNoMembers, "no consumer is connected", "Start a consumer, or delete the group if nobody needs it."},
-	{StallUnreadable, "a partition cannot be read", "The broker's log names the files."},
-	{StallStuckKey, "a key is stuck on an unfinished message",
-		"Fix the handler and retry that message now, or dead-letter it."},
-	{StallDeadLetters, "failed messages cannot be written to the dead-letter topic",
-		"Check the free disk space and the broker's log."},
-	{StallOpenLimit, "too many messages are unacknowledged or await a retry",
-		"Fix the handler and retry the waiting messages now, or shorten the retry delays."},
-	{StallRebalancing, "partitions are moving between members", "Look for a member that hangs or keeps restarting."},
-	{StallNoCredit, "the members have no credit: they are busy, or do not ask for messages",
-		"Look for a handler that hangs, or add consumers."},
-	{StallTransaction, "a Kafka transaction is open", "Commit or abort the transaction, or wait for its timeout."},
-	{StallDelayed, "delayed messages hold back later ones", "Give delayed messages a topic of their own."},
-	{StallRetries, "failed messages await their next attempt",
-		"List the retries to see their errors. Once the handler is fixed, retry them now."},
-	{StallInFlight, "the members have not acknowledged what they hold",
-		"That is normal for long jobs. Otherwise look for a handler that hangs."},
+// StallReasons returns every reason once, the most serious first.
+func StallReasons() (list []StallReason) {
+	for _, c := range Causes {
+		if c.Stall != "" && !slices.Contains(list, c.Stall) {
+			list = append(list, c.Stall)
+		}
+	}
+	return list
 }
 
 func (r StallReason) rank() int {
-	return slices.IndexFunc(StallCauses, func(c StallCause) bool { return c.Reason == r })
+	return slices.IndexFunc(Causes, func(c *Cause) bool { return c.Stall == r })
 }
 
 // WholeGroup reports whether the reason applies to all partitions alike.
@@ -65,10 +48,12 @@ func (r StallReason) WholeGroup() bool {
 	return r == StallPaused || r == StallUnconfirmed || r == StallReadOnly || r == StallNoMembers
 }
 
-// Stall says why a group, or one of its partitions, is not moving. It names a message only by its position, because
-// those who may describe a group may not always read its keys.
+// Stall says why a group, or one of its partitions, is not moving or is late. It names a message only by its position,
+// because those who may describe a group may not always read its keys.
 type Stall struct {
 	Reason     StallReason `json:"reason"`
+	Wait       waits.Kind  `json:"wait,omitempty" doc:"The same cause as a latency report names it"`
+	Late       bool        `json:"late,omitempty" doc:"Set if it may be moving, but its time lag exceeds 65 s"`
 	Detail     string      `json:"detail,omitempty" doc:"The reason, for people. Absent in a partition"`
 	Remedy     string      `json:"remedy,omitempty" doc:"What to do, for people. Absent in a partition"`
 	Messages   uint64      `json:"messages" doc:"The unfinished messages in the partitions that have this reason"`
@@ -79,13 +64,17 @@ type Stall struct {
 	RetryInMs  int64       `json:"retry_in_ms,omitempty" doc:"The time until that message's next attempt"`
 }
 
-// Add combines the stalls of two sets of partitions. The zero Stall stands for none.
+// Add combines the stalls of two sets of partitions. The zero Stall stands for none. Partitions that are not
+// moving come before those that are only late.
 func (s *Stall) Add(o Stall) {
 	switch {
 	case o.Reason == "":
+	case s.Reason == "" || (s.Late && !o.Late):
+		*s = o
+	case o.Late && !s.Late:
 	case s.Reason == o.Reason:
 		s.Messages, s.Partitions = s.Messages+o.Messages, s.Partitions+o.Partitions
-	case s.Reason == "" || o.Reason.rank() < s.Reason.rank():
+	case o.Reason.rank() < s.Reason.rank():
 		*s = o
 	}
 }
@@ -95,8 +84,8 @@ func (s Stall) Explained() *Stall {
 	if s.Reason == "" {
 		return nil
 	}
-	if i := s.Reason.rank(); i >= 0 {
-		s.Detail, s.Remedy = StallCauses[i].Detail, StallCauses[i].Remedy
+	if c := FindCause(s.Reason, s.Wait); c != nil {
+		s.Detail, s.Remedy = c.Detail, c.Remedy
 	}
 	s.Detail = cmp.Or(s.Detail, string(s.Reason)) // a newer broker may know more reasons
 	return &s

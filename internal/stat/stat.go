@@ -105,7 +105,7 @@ type Group struct {
 
 	// Type is one of TypeNative and its siblings. Earlier releases leave it empty.
 	Type  string `json:"type,omitempty"`
-	Stall *Stall `json:"stall,omitempty" doc:"Present while it has work and is not moving. Only the leader has it"`
+	Stall *Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late. Only the leader has it"`
 
 	LagMs *int64 `json:"lag_ms,omitempty" doc:"How long its oldest unfinished message has been due; absent if unknown"`
 

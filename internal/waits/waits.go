@@ -7,7 +7,7 @@ import "time"
 // Kind says what holds or refuses messages. The values are part of the HTTP API.
 type Kind string
 
-// These keep stored messages from a group.
+// These keep stored messages from a group. stat.Causes explains them.
 const (
 	Consumers       Kind = "consumers"
 	Unacknowledged  Kind = "unacknowledged"
@@ -52,11 +52,12 @@ const (
 
 // Subject identifies a wait. The names that do not apply to its kind are empty.
 type Subject struct {
-	Kind  Kind   `json:"kind" doc:"What holds or refuses messages. Later releases may add kinds"`
-	Topic string `json:"topic,omitempty" doc:"The topic; absent if the wait can concern any"`
-	Group string `json:"group,omitempty" doc:"The consumer group"`
-	User  string `json:"user,omitempty" doc:"The user whose quota or transaction it is"`
-	Name  string `json:"name,omitempty" doc:"The transactional id, memory budget, listener or event loop"`
+	Kind   Kind   `json:"kind" doc:"What holds or refuses messages. Later releases may add kinds"`
+	Reason string `json:"reason,omitempty" doc:"The same cause as a group's stall names it, if it can be one"`
+	Topic  string `json:"topic,omitempty" doc:"The topic; absent if the wait can concern any"`
+	Group  string `json:"group,omitempty" doc:"The consumer group"`
+	User   string `json:"user,omitempty" doc:"The user whose quota or transaction it is"`
+	Name   string `json:"name,omitempty" doc:"The transactional id, memory budget, listener or event loop"`
 }
 
 // WaitCount counts the waits or refusals of a subject since the process started.

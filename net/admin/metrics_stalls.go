@@ -13,7 +13,7 @@ var (
 func (e *emitter) stalls(snap *Snapshot) {
 	counts := map[stat.StallReason]int{}
 	add := func(topic, group string, s *stat.Stall) {
-		if s != nil {
+		if s != nil && !s.Late {
 			counts[s.Reason]++
 			e.emit(groupStalled, 1, topic, group, string(s.Reason))
 		}
@@ -25,7 +25,7 @@ func (e *emitter) stalls(snap *Snapshot) {
 	for g, t := range stat.KafkaPositions(snap.Kafka) {
 		add(t.Topic, g.Group, g.StallIn(t))
 	}
-	for _, c := range stat.StallCauses {
-		e.emit(groupsStalled, float64(counts[c.Reason]), string(c.Reason))
+	for _, reason := range stat.StallReasons() {
+		e.emit(groupsStalled, float64(counts[reason]), string(reason))
 	}
 }

@@ -296,6 +296,7 @@ func (s groupSite) shareBehind(topics ...string) {
 func shareGroupIsManaged(s groupSite) {
 	s.shareBehind("photos", "videos")
 	s.api.ok("GET kafka-groups?node=leader&topic=photos", "", "total=0")
+	s.api.ok("GET kafka-groups/resizers?node=leader", "", "stall.reason=no_members", "stall.messages=14")
 	s.cli("root", "groups list --json --topic photos", 0,
 		`[{"group":"resizers","topic":"photos","lag":7,"total_lag":7,"state":"empty","type":"share",`+
 			`"stall":"no_members","lag_ms":`)

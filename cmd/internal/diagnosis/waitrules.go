@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
@@ -31,18 +32,6 @@ type waitRule struct {
 	minWait time.Duration
 }
 
-func heldRule(reason, remedy string) waitRule {
-	return waitRule{rank: rankGroup, describe: describeHeld, reason: reason, remedy: remedy}
-}
-
-func stoppedRule(reason, remedy string) waitRule {
-	return waitRule{rank: rankStopped, describe: describeHeld, reason: reason, remedy: remedy}
-}
-
-func clientRule(reason, remedy string) waitRule {
-	return waitRule{rank: rankGroup, describe: describeHeld, reason: reason, remedy: remedy, minWait: minClientTime}
-}
-
 func refusalRule(reason, remedy string) waitRule {
 	return waitRule{rank: rankNode, describe: describeRefusals, reason: reason, remedy: remedy}
 }
@@ -51,47 +40,20 @@ func limitRule(reason, remedy string) waitRule {
 	return waitRule{rank: rankNode, describe: describeLimit, reason: reason, remedy: remedy}
 }
 
-const (
-	groupLimitRemedy = "Raise the limit with 'mortarmq groups update', unless the wait is intended."
-	quotaRemedy      = "Raise the quota in the auth_file, unless the wait is intended."
-	healthRemedy     = "Check 'mortarmq cluster status' and the broker's log."
-)
+const quotaRemedy = "Raise the quota in the auth_file, unless the wait is intended."
 
+// waitRules has the waits that concern no group. Those of groups are in stat.Causes.
 var waitRules = map[waits.Kind]waitRule{
-	waits.Consumers: heldRule("the consumers are busy, or do not ask for more",
-		"Look for a slow handler, raise the concurrency or credit, or add consumers and, if they would be spares, partitions."),
-	waits.Unacknowledged: clientRule("the consumers have them, and have not acknowledged them",
-		"Unless each message takes that long, raise the consumers' concurrency, or look for a slow handler."),
-	waits.NoMembers: stoppedRule("no consumer is connected", "Start a consumer, or delete the group if it is unused."),
-	waits.Paused:    stoppedRule("the group is paused", "Run 'mortarmq groups resume'."),
-	waits.Unconfirmed: heldRule("the spread topic's settings are not confirmed",
-		"Check that the controller is running."),
-	waits.Rebalancing: heldRule("work is moving between members", "Look for a member that hangs or keeps restarting."),
-	waits.MaxInFlight: heldRule("the group is at its --max-in-flight", groupLimitRemedy),
-	waits.MaxRate:     heldRule("the group is at its --max-rate", groupLimitRemedy),
-	waits.Order: heldRule("an earlier message of their key or partition is unfinished",
-		"Look for a failing message with 'mortarmq groups describe', or use more keys or partitions."),
-	waits.OpenLimit: heldRule("too many others are unacknowledged or await a retry",
-		"Fix the handler and retry the waiting messages now, or shorten the retry delays."),
-	waits.Delayed: heldRule("delayed messages are ahead of them", "Give delayed messages a topic of their own."),
-	waits.DeadLetters: heldRule("an earlier message cannot be written to the dead-letter topic",
-		"Check the free disk space and the broker's log."),
-	waits.Connection: heldRule("a consumer's connection takes no more",
-		"Unless a quota or a budget is named too, check that the consumer reads, its token, and its bandwidth."),
-	waits.Unreadable: heldRule("a partition cannot be read", "The broker's log names the files."),
-	waits.Frozen:     heldRule("the broker is read-only or fenced", healthRemedy),
-	waits.Backlog: heldRule("the broker is still reading and sending a backlog",
-		"If the lag does not fall, check the disk with iostat -x 1, and take a profile."),
-	waits.OpenTransaction: heldRule("they are in or after an open Kafka transaction",
-		"Make its producer commit sooner, or wait for its timeout. Kafka consumers wait only with read_committed."),
-	waits.PendingTransaction: clientRule("their transactions are prepared and not committed",
-		"'mortarmq tx list' shows them. Check their producers."),
+	waits.PendingTransaction: {rank: rankGroup, describe: describeHeld, minWait: minClientTime,
+		reason: "their transactions are prepared and not committed",
+		remedy: "'mortarmq tx list' shows them. Check their producers."},
 
 	waits.DiskFull: refusalRule("a disk is full", "Free space, or shorten a topic's retention."),
 	waits.Fenced: refusalRule("a final backup has fenced writes",
 		"Use the restored broker, or run 'mortarmq backup unfence'."),
-	waits.Importing:    refusalRule("their topic is being imported", "Run 'mortarmq import kafka finish'."),
-	waits.ReadOnly:     refusalRule("it has no quorum, its lease has expired, or its storage has failed", healthRemedy),
+	waits.Importing: refusalRule("their topic is being imported", "Run 'mortarmq import kafka finish'."),
+	waits.ReadOnly: refusalRule("it has no quorum, its lease has expired, or its storage has failed",
+		stat.CauseReadOnly.Remedy),
 	waits.Backpressure: refusalRule("too many were in flight", "Publish in batches or at a lower rate."),
 	waits.TransactionLimit: refusalRule("too many transactions are pending",
 		"Commit or roll back those that 'mortarmq tx list' shows."),
@@ -108,14 +70,25 @@ var waitRules = map[waits.Kind]waitRule{
 		remedy: "Unless the node lacks CPU time, raise event_loops, use more connections, and publish in batches."},
 }
 
-func ruleOf(kind waits.Kind) waitRule {
-	if rule, ok := waitRules[kind]; ok {
+func ruleOf(s waits.Subject) waitRule {
+	if rule, ok := waitRules[s.Kind]; ok {
 		return rule
 	}
-	return limitRule(string(kind), "Ask the node with the newest release, which can explain this wait.")
+	cause := stat.FindCause(stat.StallReason(s.Reason), s.Kind)
+	if cause == nil {
+		return limitRule(string(s.Kind), "Ask the node with the newest release, which can explain this wait.")
+	}
+	rule := waitRule{rank: rankGroup, describe: describeHeld, reason: cause.Detail, remedy: cause.Remedy}
+	switch cause {
+	case stat.CauseNoMembers, stat.CausePaused:
+		rule.rank = rankStopped
+	case stat.CauseUnacknowledged:
+		rule.minWait = minClientTime
+	}
+	return rule
 }
 
-func compareRanks(a, b waits.Kind) int { return cmp.Compare(ruleOf(a).rank, ruleOf(b).rank) }
+func compareRanks(a, b waits.Subject) int { return cmp.Compare(ruleOf(a).rank, ruleOf(b).rank) }
 
 func describeHeld(w *Wait, reason string) string {
 	s := "Messages of some topic"

@@ -63,8 +63,8 @@ func (c *WaitCounters) Restrict(show func(waits.Subject) (waits.Subject, bool)) 
 		}
 	}
 	slices.SortFunc(held, func(a, b HeldMessages) int {
-		return cmp.Or(compareRanks(a.Kind, b.Kind), cmp.Compare(b.WaitedUs, a.WaitedUs), cmp.Compare(b.AgeUs, a.AgeUs),
-			cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
+		return cmp.Or(compareRanks(a.Subject, b.Subject), cmp.Compare(b.WaitedUs, a.WaitedUs),
+			cmp.Compare(b.AgeUs, a.AgeUs), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
 	})
 	c.Held = held[:min(len(held), maxHeldPerReading)]
 }
@@ -86,7 +86,7 @@ func (v *interval) addWaits(before, after *WaitCounters) {
 		}
 	}
 	for _, h := range after.Held {
-		limit, waited, age := max(v.target, ruleOf(h.Kind).minWait), micros(h.WaitedUs), micros(h.AgeUs)
+		limit, waited, age := max(v.target, ruleOf(h.Subject).minWait), micros(h.WaitedUs), micros(h.AgeUs)
 		// A measurement can be shorter than the limit. A wait that lasts for most of it is then judged by its age.
 		if waited > limit || (waited > v.duration/2 && age > limit) {
 			v.addWait(h.Subject, h.Messages, waited, age)
@@ -114,7 +114,7 @@ func (v *interval) addWait(subject waits.Subject, count uint64, waited, age time
 	w := Wait{
 		Subject: subject, NodeID: v.nodeID, Count: count, WaitedMs: milliseconds(waited), AgeMs: milliseconds(age),
 	}
-	rule := ruleOf(subject.Kind)
+	rule := ruleOf(subject)
 	w.Summary, w.Remedy = rule.describe(&w, rule.reason), rule.remedy
 	v.waits = append(v.waits, w)
 }
@@ -125,7 +125,7 @@ func (e *evidence) listWaits() []Wait {
 	for _, v := range e.nodes {
 		list = append(list, v.waits...)
 	}
-	slices.SortStableFunc(list, func(a, b Wait) int { return compareRanks(a.Kind, b.Kind) })
+	slices.SortStableFunc(list, func(a, b Wait) int { return compareRanks(a.Subject, b.Subject) })
 	return list
 }
 

@@ -57,6 +57,18 @@ func TestDiagnose_DoesNotRuleOutWaitsWithoutSamples(t *testing.T) {
 	}
 }
 
+func TestDiagnose_ExplainsAWaitLikeItsStall(t *testing.T) {
+	for _, c := range stat.Causes {
+		nodes := healthyCluster(1)
+		nodes[0].Before.Waits = &WaitCounters{}
+		nodes[0].After.Waits = &WaitCounters{Held: []HeldMessages{{c.Subject("t", "g"), 3, 5e6, 5e6}}}
+		got := Diagnose("", watched, DefaultTarget, nodes).Waits
+		if len(got) != 1 || !strings.Contains(got[0].Summary, c.Detail) || got[0].Remedy != c.Remedy {
+			t.Errorf("got %+v for %+v", got, c)
+		}
+	}
+}
+
 func TestWaitRules_AreInTheReference(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/waits.md")
 	if err != nil {

@@ -72,6 +72,7 @@ func TestStall_AStuckKeyIsReportedWhileOtherKeysMove(t *testing.T) {
 	}
 	r.do(protocol.RetriesRetry, 1, 0)
 	r.w.finish(r.wantJob(1, 2))
+	r.w.finish(r.wantJob(3, 1)) // it has waited long enough to make the group late
 	r.wantStall("", 0)
 }
 

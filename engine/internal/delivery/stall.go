@@ -63,20 +63,18 @@ func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w.unfinishedDueCount = due + rd.countHeldByOpenTxn()
 }
 
-// countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
-func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.StableEnd()) }
+// hasStuckKey reports whether one failed job has blocked its key for stuckKeyThreshold.
+func (rd *groupReader) hasStuckKey() bool {
+	w := rd.stallWatch
+	return w != nil && w.blockingFailedJob.seq != 0 && w.blockingFailedJob.stuckAt <= rd.loop.leaseNow
+}
 
-// stallFinder explains why the partitions of one group are not moving. The loops must be paused.
+// stallFinder decides which readers of one group are reported as stalled. The loops must be paused.
 type stallFinder struct {
-	// groupReason is the reason that applies to every partition, if there is one.
-	groupReason stat.StallReason
+	causeFinder
 	// ownersWithRecentAck is the set of consumers that own a partition which has recently made progress. Partitions of
 	// a work queue have no owner, so the key nil stands for all of its members.
 	ownersWithRecentAck map[*consumer]bool
-	// someMemberCanReceive is set if the group is a work queue and one of its members can take a message.
-	someMemberCanReceive bool
-	// heldByQueueLimit is set if a limit of the work queue is holding jobs back. That is not reported as a stall.
-	heldByQueueLimit bool
 }
 
 // findStalls fills in the stalls of the group and its partitions in g. observeProgress must just have been called for
@@ -85,15 +83,11 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	if gd.tracksRedrive || gd.temporary {
 		return
 	}
-	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
-	f.heldByQueueLimit = g.LimitedBy != ""
+	f := stallFinder{newCauseFinder(s, gd), map[*consumer]bool{}}
 	for rd := range gd.readers() {
 		if rd.stallWatch != nil && rd.loop.leaseNow < rd.stallWatch.countsAsProgressingUntil {
 			f.ownersWithRecentAck[rd.owner] = true
 		}
-	}
-	for _, con := range gd.members {
-		f.someMemberCanReceive = f.someMemberCanReceive || (con.workQueue != nil && con.canTakeMore())
 	}
 	for i := range g.Parts {
 		var part stat.Stall
@@ -110,36 +104,27 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 }
 
-func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
-	switch {
-	case g.paused && s.isWithheld(g.id):
-		return stat.StallUnconfirmed
-	case g.paused:
-		return stat.StallPaused
-	case s.state.FrozenReason != "" || s.state.FailureReason != "":
-		return stat.StallReadOnly
-	case len(g.members) == 0:
-		return stat.StallNoMembers
-	}
-	return ""
-}
-
-// canTakeMore reports whether the consumer asks for messages and has credit for the next one.
-func (con *consumer) canTakeMore() bool {
-	return con.acceptsMessages() && con.credit.availableMessages > 0 && con.credit.availableBytes > 0 &&
-		len(con.creditWaiters) == 0
-}
-
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
-	if rd.stallWatch == nil {
+	w := rd.stallWatch
+	if w == nil || w.unfinishedDueCount == 0 {
 		return stat.Stall{}
 	}
-	reason, seq := f.stallReasonOf(rd)
-	hidesKey := reason == "" || reason == stat.StallNoCredit || reason == stat.StallInFlight
-	if key := rd.stallWatch.blockingFailedJob; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
-		reason, seq = stat.StallStuckKey, key.seq
+	isBlocked := f.outageOf(rd) != nil || rd.hasStuckKey()
+	isMoving, isLate := !isBlocked && rd.loop.leaseNow < w.earliestStallAt, rd.isLate()
+	if isMoving && !isLate {
+		return stat.Stall{}
 	}
-	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueCount, Sequence: uint64(seq)}
+	cause, seq := f.causeOf(rd, w.unfinishedDueCount-rd.countHeldByOpenTxn())
+	isMoving = isMoving || f.isBusyElsewhere(rd, cause)
+	if isMoving && !isLate {
+		return stat.Stall{}
+	}
+	if cause == stat.CauseStuckKey {
+		w.stuckKeySeq = seq
+	}
+	s := stat.Stall{
+		Reason: cause.Stall, Wait: cause.Wait, Late: isMoving, Messages: w.unfinishedDueCount, Sequence: uint64(seq),
+	}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
 		s.Failures = p.Failures
@@ -150,52 +135,9 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	return s
 }
 
-func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch w := rd.stallWatch; {
-	case w.unfinishedDueCount == 0:
-		return "", 0
-	case f.groupReason != "":
-		return f.groupReason, 0
-	case rd.loop.ledger.fatalErr != nil:
-		return stat.StallReadOnly, 0
-	case rd.readFaultText != "":
-		return stat.StallUnreadable, 0
-	case rd.loop.leaseNow < w.earliestStallAt:
-		return "", 0
-	case w.unfinishedDueCount == rd.countHeldByOpenTxn():
-		return stat.StallTransaction, 0
-	case rd.group.workQueue == nil && (rd.owner == nil || rd.beingRevoked):
-		return stat.StallRebalancing, 0
-	}
-	return f.cursorStallReason(rd)
-}
-
-// cursorStallReason explains why a partition that has consumers makes no progress.
-func (f *stallFinder) cursorStallReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, rd.stallWatch.stuckKeySeq); {
-	case obstacle == ledger.ObstacleKey:
-		rd.stallWatch.stuckKeySeq = seq
-		return stat.StallStuckKey, seq
-	case obstacle == ledger.ObstacleDeadLetter:
-		return stat.StallDeadLetters, seq
-	case obstacle == ledger.ObstacleRoom:
-		return stat.StallOpenLimit, 0
-	case obstacle == ledger.ObstacleDelay:
-		return stat.StallDelayed, seq
-	case obstacle != ledger.ObstacleNone && !rd.group.cursorOptions.Ordered && rd.countHeldByOpenTxn() > 0:
-		return stat.StallTransaction, 0
-	case f.heldByQueueLimit:
-		return "", 0
-	case f.ownersWithRecentAck[rd.owner] && (obstacle == ledger.ObstacleNone || !rd.group.cursorOptions.Ordered):
-		return "", 0 // the partition is not blocked, and its consumers are busy with other partitions
-	case obstacle == ledger.ObstacleRetry:
-		return stat.StallRetries, seq
-	case obstacle == ledger.ObstacleLease:
-		return stat.StallInFlight, seq
-	case !f.someMemberCanReceive && (rd.owner == nil || !rd.owner.canTakeMore()):
-		return stat.StallNoCredit, 0
-	case rd.cur.InFlight() > 0: // the next message needs more bytes of credit, or an idle member
-		return stat.StallInFlight, 0
-	}
-	return "", 0
+// isBusyElsewhere reports whether the partition is not blocked, and its consumers are busy with other partitions.
+func (f *stallFinder) isBusyElsewhere(rd *groupReader, cause *stat.Cause) bool {
+	awaitsMember := cause == stat.CauseConsumers || cause == stat.CauseConnection
+	awaitsMessage := cause.Stall == stat.StallRetries || cause.Stall == stat.StallInFlight
+	return f.ownersWithRecentAck[rd.owner] && (awaitsMember || (awaitsMessage && !rd.group.cursorOptions.Ordered))
 }

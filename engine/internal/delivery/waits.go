@@ -33,7 +33,7 @@ func (s *Service) SampleWaits() (sample waits.Sample) {
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		g := s.groups[id]
 		if t, ok := s.cfg.Topics.Topic(g.topic); ok && !g.tracksRedrive && !g.temporary {
-			f := newWaitFinder(s, g, t.Name)
+			f := waitFinder{newCauseFinder(s, g), g, t.Name}
 			f.addTo(&sample)
 		}
 	}
@@ -60,11 +60,11 @@ func sampleOpenTransactions(s *Service, sample *waits.Sample) {
 		}
 		first := slices.MinFunc(list, func(a, b kafkatxn.Writer) int { return cmp.Compare(a.First, b.First) })
 		h := waits.Held{
-			Subject:   waits.Subject{Kind: waits.OpenTransaction, Topic: t.Name, Name: first.ID, User: first.Owner},
-			Partition: int(p.id), Messages: uint64(p.Last - p.StableEnd()),
-			Oldest: uint64(p.StableEnd()) + 1, Newest: uint64(p.Last),
+			Subject: stat.CauseTransaction.Subject(t.Name, ""), Partition: int(p.id),
+			Messages: uint64(p.Last - p.StableEnd()), Oldest: uint64(p.StableEnd()) + 1, Newest: uint64(p.Last),
 			Age: timeBetweenMs(first.StartedMs, s.loops[p.journal].wallMs),
 		}
+		h.Name, h.User = first.ID, first.Owner
 		if len(p.readers) == 0 {
 			sample.Add(h)
 		}
@@ -80,67 +80,11 @@ func timeBetweenMs(from, to uint64) time.Duration {
 	return time.Duration(to-min(from, to)) * time.Millisecond
 }
 
-// waitFinder explains why messages of one group wait.
+// waitFinder finds the messages of one group that wait.
 type waitFinder struct {
+	causeFinder
 	group *groupDelivery
 	topic string
-	// groupKind holds every partition, if it is set.
-	groupKind waits.Kind
-	// queueKind holds those jobs of a work queue that are ready for a member.
-	queueKind waits.Kind
-}
-
-var waitOfGroupStall = map[stat.StallReason]waits.Kind{
-	stat.StallUnconfirmed: waits.Unconfirmed, stat.StallPaused: waits.Paused,
-	stat.StallReadOnly: waits.Frozen, stat.StallNoMembers: waits.NoMembers,
-}
-
-func newWaitFinder(s *Service, g *groupDelivery, topic string) waitFinder {
-	f := waitFinder{group: g, topic: topic, groupKind: waitOfGroupStall[s.groupStallReason(g)]}
-	if f.groupKind != "" || g.workQueue == nil {
-		return f
-	}
-	now := s.loops[0].monotonicNow
-	// Such a queue delivers nothing while jobs may be running that it does not know of.
-	isExclusive := g.cursorOptions.ByKey || g.limitsInFlight
-	switch limit := g.workQueue.activeLimitName(now); {
-	case isExclusive && s.state.Fenced:
-		f.groupKind = waits.Frozen
-	case isExclusive && g.disconnectedMembers.awaitsResumes(now):
-		f.groupKind = waits.Rebalancing
-	case limit == inFlightLimitName:
-		f.queueKind = waits.MaxInFlight
-	case limit == rateLimitName:
-		f.queueKind = waits.MaxRate
-	default:
-		f.queueKind = waitForAnyMember(g.members)
-	}
-	return f
-}
-
-// waitForAnyMember returns the wait for the member that is closest to taking a message.
-func waitForAnyMember(members map[uint64]*consumer) waits.Kind {
-	kind := waits.Consumers
-	for _, con := range members {
-		switch waitForMember(con) {
-		case waits.Backlog:
-			return waits.Backlog
-		case waits.Connection:
-			kind = waits.Connection
-		default:
-		}
-	}
-	return kind
-}
-
-func waitForMember(con *consumer) waits.Kind {
-	switch {
-	case con.congested:
-		return waits.Connection
-	case !con.canTakeMore() || con.holdsSuspect:
-		return waits.Consumers
-	}
-	return waits.Backlog
 }
 
 func (f *waitFinder) addTo(sample *waits.Sample) {
@@ -151,7 +95,7 @@ func (f *waitFinder) addTo(sample *waits.Sample) {
 		sample.Cost += 1 + (ledger.Inspect(rd.cur).EntryCount()+len(rd.part.delaySummary))/entriesPerCursorCost
 		switch h := f.heldIn(rd); {
 		case h.Messages == 0:
-		case h.Kind != f.groupKind:
+		case f.groupCause == nil:
 			sample.Add(h)
 		case whole.Messages == 0:
 			whole = h
@@ -173,7 +117,6 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 	}
 	open := ledger.Inspect(cur).Undelivered(d.leaseNow)
 	h := waits.Held{
-		Subject:   waits.Subject{Topic: f.topic, Group: f.group.name},
 		Partition: int(rd.part.id), Member: cur.Key().Member,
 		Messages: open.Count, Oldest: uint64(open.Oldest), Newest: uint64(cur.Last()), Overdue: open.Overdue,
 	}
@@ -185,14 +128,25 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 		h.Messages += n
 		h.Oldest = cmp.Or(h.Oldest, uint64(cur.Next()))
 	}
-	if h.Messages == 0 {
-		h.Kind = waits.Unacknowledged
+	allAreDelivered := h.Messages == 0
+	if allAreDelivered {
 		h.Messages, h.Overdue = findQueueInClient(rd)
+	}
+	if h.Messages == 0 {
+		return waits.Held{}
+	}
+	cause, _ := f.causeOf(rd, h.Messages)
+	h.Subject = cause.Subject(f.topic, f.group.name)
+	switch {
+	case cause == stat.CauseTransaction: // sampleOpenTransactions adds it, with the transaction's id
+		return waits.Held{}
+	case allAreDelivered && cause == stat.CauseRetries: // a backoff is no wait
+		return waits.Held{}
+	case allAreDelivered:
 		return h
 	}
-	h.Kind = f.kindOf(rd, open.Count > 0 && open.BehindKeys == open.Count)
 	// Searches for the lag are rationed, so a reader that was keeping up at the last sweep gets one only in doubt.
-	if inDoubt := f.groupKind != "" || mayOvercount(rd); inDoubt || rd.lagSample != nil {
+	if inDoubt := f.groupCause != nil || mayOvercount(rd); inDoubt || rd.lagSample != nil {
 		lagMs, isKnown := rd.measureLag()
 		// A disk that holds up deliveries also keeps the lag unknown.
 		awaitsDisk := !isKnown && (h.Kind == waits.Backlog || h.Kind == waits.Unreadable)
@@ -205,17 +159,18 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 }
 
 // findQueueInClient returns the number and the age of the messages that a consumer has taken ahead of its handlers. The
-// members of a work queue take only what they can run, and a long job is no wait.
+// members of a work queue take only what they can run, and a long job is no wait until it makes the group late.
 func findQueueInClient(rd *groupReader) (count uint64, age time.Duration) {
 	open := ledger.Inspect(rd.cur)
-	if rd.group.workQueue != nil || open.LeaseCount() < 2 {
-		return 0, 0
-	}
-	for oldest := range open.Leased() {
-		if rd.cur.Progress(oldest).Failures > 0 { // its age includes its backoff
-			return 0, 0
+	isQueued := rd.group.workQueue == nil && open.LeaseCount() >= 2
+	if isQueued {
+		for oldest := range open.Leased() {
+			isQueued = rd.cur.Progress(oldest).Failures == 0 // otherwise its age includes its backoff
+			break
 		}
-		break
+	}
+	if !isQueued && !rd.isLate() {
+		return 0, 0
 	}
 	lagMs, _ := rd.measureLag()
 	return uint64(open.LeaseCount()), time.Duration(lagMs) * time.Millisecond
@@ -237,34 +192,4 @@ func countUnreachedDue(rd *groupReader) uint64 {
 	}
 	count := uint64(last + 1 - next)
 	return count - min(count, rd.part.delaySummary.countNotDue(wal.Sequence(next), rd.loop.wallMs))
-}
-
-// kindOf returns what holds a reader's undelivered messages. behindKey is set if the open ones wait for their keys.
-func (f *waitFinder) kindOf(rd *groupReader, behindKey bool) waits.Kind {
-	isQueue := f.group.workQueue != nil
-	switch {
-	case f.groupKind != "":
-		return f.groupKind
-	case rd.loop.ledger.fatalErr != nil:
-		return waits.Frozen
-	case rd.readFaultText != "":
-		return waits.Unreadable
-	case !isQueue && (rd.owner == nil || rd.beingRevoked):
-		return waits.Rebalancing
-	case behindKey:
-		return waits.Order
-	}
-	switch obstacle, _ := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, 0); {
-	case obstacle == ledger.ObstacleDeadLetter:
-		return waits.DeadLetters
-	case obstacle == ledger.ObstacleRoom:
-		return waits.OpenLimit
-	case obstacle == ledger.ObstacleDelay:
-		return waits.Delayed
-	case obstacle == ledger.ObstacleKey, obstacle != ledger.ObstacleNone && f.group.cursorOptions.Ordered:
-		return waits.Order
-	case isQueue:
-		return f.queueKind
-	}
-	return waitForMember(rd.owner)
 }

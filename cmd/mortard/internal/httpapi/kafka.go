@@ -33,7 +33,7 @@ type kafkaGroup struct {
 	Lag         uint64      `json:"lag" doc:"Messages after the committed offsets"`
 	LagMs       *int64      `json:"lag_ms,omitempty" doc:"The age of the oldest of those messages; absent if unknown"`
 	Type        string      `json:"type"`
-	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
+	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late"`
 
 	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
 }
@@ -87,7 +87,7 @@ type KafkaGroupPath struct {
 
 type kafkaGroupDetail struct {
 	stat.KafkaGroup
-	Stall *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
+	Stall *stat.Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late"`
 	View
 }
 
@@ -97,7 +97,7 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 	if err := who.CheckNames("HTTP get-kafka-group", "", in.Group); err != nil {
 		return kafkaGroupDetail{}, err
 	}
-	snap, err := a.kafkaSnapshot(ctx, "", in.Group)
+	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Group: in.Group}) // with a share group's work queues
 	if err != nil {
 		return kafkaGroupDetail{}, err
 	}
@@ -109,9 +109,15 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 				visible = append(visible, t)
 			}
 		}
+		var queueStalls []*stat.Stall
+		for i := range snap.Coord.Groups {
+			if queue := &snap.Coord.Groups[i]; g.Type == stat.TypeShare && who.sees(queue.Topic, g.Group) {
+				queueStalls = append(queueStalls, queue.Stall)
+			}
+		}
 		if len(visible) > 0 || who.sees("*", g.Group) {
 			g.Type, g.Topics, g.Members = g.Kind(), visible, append([]stat.KafkaMember{}, g.Members...)
-			return kafkaGroupDetail{g, g.Stall(), View{stale(snap)}}, nil
+			return kafkaGroupDetail{g, g.Stall(queueStalls), View{stale(snap)}}, nil
 		}
 	}
 	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q that your grants cover: %w",

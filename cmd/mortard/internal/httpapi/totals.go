@@ -87,7 +87,8 @@ type blockedGroup struct {
 func blockedGroups(c *monitor.Census, sees visibility) (worst []blockedGroup, total int) {
 	var all []blockedGroup
 	for name, g := range c.Groups {
-		if g.Stall != nil && slices.Contains(blockingReasons, g.Stall.Reason) && sees(name.Topic, name.Group) {
+		isBlocked := g.Stall != nil && !g.Stall.Late && slices.Contains(blockingReasons, g.Stall.Reason)
+		if isBlocked && sees(name.Topic, name.Group) {
 			all = append(all, blockedGroup{name.Topic, name.Group, *g.Stall})
 		}
 	}

@@ -11,8 +11,6 @@ import (
 const (
 	// commitSlack is how old a message may be that a healthy consumer's commit does not cover.
 	commitSlack = time.Second
-	// maxCommitInterval exceeds the defaults of the stock consumers (5 s), Streams (30 s) and Connect (60 s).
-	maxCommitInterval = 65 * time.Second
 	// maxEndMarks is how many earlier ends of a partition a group's position remembers.
 	maxEndMarks = 16
 )
@@ -54,7 +52,8 @@ func (k *kafkaTracker) observe(
 	next := kafkaTracker{positions: map[queueKey]kafkaPosition{}, readAt: began, readers: map[topicPartition][]string{}}
 	for g, t := range stat.KafkaPositions(groups) {
 		partitions += len(t.Partitions)
-		sum := waits.Held{Subject: waits.Subject{Kind: kafkaWaitKind(g, t), Topic: t.Topic, Group: g.Group}}
+		cause, _ := g.CauseIn(t)
+		sum := waits.Held{Subject: cause.Subject(t.Topic, g.Group)}
 		for _, p := range t.Partitions {
 			// A group that has passed the stable end reads uncommitted messages.
 			where := topicPartition{t.Topic, p.Partition}
@@ -73,7 +72,7 @@ func (k *kafkaTracker) observe(
 			key := queueKey{topic: t.Topic, group: g.Group, partition: p.Partition}
 			position, waited := k.positions[key].advance(p, k.readAt, ended)
 			next.positions[key] = position
-			if sum.Kind != waits.Consumers || lag > maxCommitInterval {
+			if cause != stat.CauseConsumers || lag > stat.LateAfter {
 				waited = max(lag, began-position.ends[0].at)
 			}
 			if waited > 0 {
@@ -106,24 +105,6 @@ func stableEndsOf(sample *waits.Sample) map[topicPartition]int64 {
 		}
 	}
 	return ends
-}
-
-func kafkaWaitKind(g *stat.KafkaGroup, t *stat.KafkaTopic) waits.Kind {
-	isAssigned := slices.ContainsFunc(t.Partitions, func(p stat.KafkaPartition) bool { return p.Member != "" })
-	switch stall := g.StallIn(t); {
-	case stall != nil && stall.Reason == stat.StallRebalancing, isAssigned && isInEagerRebalance(g):
-		return waits.Rebalancing
-	case stall != nil, len(g.Members) > 0 && !isAssigned: // the latter has left this topic
-		return waits.NoMembers
-	}
-	return waits.Consumers
-}
-
-// isInEagerRebalance reports whether the members stop reading until all have rejoined. They are still listed as the
-// owners of their partitions then.
-func isInEagerRebalance(g *stat.KafkaGroup) bool {
-	return g.State == "rebalancing" && g.Kind() == stat.TypeClassic &&
-		slices.Contains([]string{"range", "roundrobin", "sticky"}, g.Protocol)
 }
 
 // advance returns the position after a reading at now. If a commit since lastReadAt has left old messages behind, it

@@ -123,7 +123,7 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace, stalls []*St
 	for i := range t.Groups {
 		g := &t.Groups[i]
 		if stalls[i] != nil && !g.Paused {
-			inv.Note("group %q is not moving: %s", g.Group, stalls[i])
+			inv.Note("group %q is %s: %s", g.Group, strings.ToLower(stalls[i].state()), stalls[i])
 		}
 		rows = append(rows, traceRow{
 			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Stall: stalls[i],

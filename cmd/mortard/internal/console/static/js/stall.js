@@ -1,4 +1,4 @@
-// Why a group is not moving.
+// Why a group is not moving, or is late.
 
 import { messageRoute, preview } from "./content.js";
 import { badge, h, link, notice } from "./dom.js";
@@ -14,6 +14,12 @@ const ordinary = new Set(["no_credit", "in_flight", "retries", "delayed"]);
 const tone = (s) => (ordinary.has(s.reason) ? "" : "warn");
 
 /** @param {Stall} s */
+function headline(s) {
+  const state = s.reason === "stuck_key" ? "Held up" : "Not moving"; // other keys may flow
+  return `${s.late ? "Late" : state}: ${s.detail}.`;
+}
+
+/** @param {Stall} s */
 export const stallBadge = (s) => Object.assign(badge(s.reason.replaceAll("_", " "), tone(s)), { title: s.detail ?? "" });
 
 /**
@@ -21,7 +27,7 @@ export const stallBadge = (s) => Object.assign(badge(s.reason.replaceAll("_", " 
  * @param {Node} [text] from stallText
  * @param {Node | false} [actions]
  */
-export const stallNotice = (s, text, actions) => notice(tone(s), text ?? `Not moving: ${s.detail}.`,
+export const stallNotice = (s, text, actions) => notice(tone(s), text ?? headline(s),
   ` That holds up ${plural(s.messages, "message")} in ${plural(s.partitions, "partition")}. ${s.remedy}`, actions);
 
 /**
@@ -32,8 +38,7 @@ export const stallNotice = (s, text, actions) => notice(tone(s), text ?? `Not mo
 export async function stallText(s, contents) {
   const { partition, sequence } = s;
   const m = s.reason === "stuck_key" && !!sequence && await contents.read({ partition, sequence });
-  const state = s.reason === "stuck_key" ? "Held up" : "Not moving"; // other keys may flow
-  return h("span", {}, `${state}: ${s.detail}.`, !!sequence && h("span", {}, " The group waits for ",
+  return h("span", {}, headline(s), !!sequence && h("span", {}, " The group waits for ",
     link(messageRoute(contents.topic, partition, sequence), `message ${partition}/${sequence}`),
     m && h("span", {}, " with the key ", preview(m.key, m.key_base64)),
     !!s.failures && `, which has failed ${plural(s.failures, "time")}`, ".",

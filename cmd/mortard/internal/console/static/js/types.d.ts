@@ -127,6 +127,7 @@ export interface Member {
 
 export interface Stall {
   reason: string;
+  late?: boolean;
   detail?: string;
   remedy?: string;
   messages: number;

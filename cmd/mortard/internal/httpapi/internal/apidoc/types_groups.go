@@ -12,14 +12,14 @@ var (
 )
 
 func stallReasons() (list []any) {
-	for _, c := range stat.StallCauses {
-		list = append(list, c.Reason)
+	for _, reason := range stat.StallReasons() {
+		list = append(list, reason)
 	}
 	return list
 }
 
 var groupTypes = map[string]goType{
-	"stat.Stall": {"Why a consumer group, or one of its partitions, is not moving", fields{
+	"stat.Stall": {"Why a consumer group, or one of its partitions, is not moving or is late", fields{
 		"reason": doc("The most serious reason that any partition has").enum(stallReasons()...),
 	}},
 	"stat.OldestDue": {about: "The unfinished job of a work queue that has been due longest"},

@@ -112,7 +112,7 @@ function partitions(g) {
     "#Time lag": timeLag,
     "#In flight": (p) => count(p.in_flight),
     ...(!g.settings.shared && !g.settings.broadcast && { Owner: owner }),
-    ...(g.partitions?.some((p) => p.stall) && { "Not moving": (/** @type {{stall?: Stall}} */ p) => p.stall && stallBadge(p.stall) }),
+    ...(g.partitions?.some((p) => p.stall) && { "Held by": (/** @type {{stall?: Stall}} */ p) => p.stall && stallBadge(p.stall) }),
   }, undefined, "grid"), partitionsOmitted(g.partitions?.length ?? 0));
 }
 
