@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,9 +37,30 @@ type declaredGroup struct {
 // jsonObject is an object whose values are still to be parsed.
 type jsonObject map[string]json.RawMessage
 
-func parseObject(text json.RawMessage) (object jsonObject, err error) {
-	if text != nil && json.Unmarshal(text, &object) != nil {
+// parseObject takes valid JSON, or nil for a key that is absent. It refuses a key that appears twice.
+func parseObject(text json.RawMessage) (jsonObject, error) {
+	if text == nil || string(text) == "null" {
+		return nil, nil
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	if first, _ := decoder.Token(); first != json.Delim('{') {
 		return nil, errors.New("must be an object")
+	}
+	object := jsonObject{}
+	for decoder.More() {
+		token, err := decoder.Token()
+		if err != nil {
+			return nil, err
+		}
+		key := token.(string) // valid JSON has nothing else here
+		if object[key] != nil {
+			return nil, fmt.Errorf("has the key %q twice: keep one", key)
+		}
+		var value json.RawMessage
+		if err := decoder.Decode(&value); err != nil {
+			return nil, err
+		}
+		object[key] = value
 	}
 	return object, nil
 }
@@ -51,9 +73,13 @@ func readDeclarations(inv *invocation.Invocation, path string) ([]declaredTopic,
 	if err != nil {
 		return nil, err
 	}
-	var file jsonObject
-	if err := json.Unmarshal(text, &file); err != nil {
-		return nil, fmt.Errorf("%s is not a JSON object: %w", path, err)
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
+		line := 1 + bytes.Count(text[:max(syntax.Offset-1, 0)], []byte("\n"))
+		return nil, fmt.Errorf("%s is not a JSON object: line %d: %w", path, line, syntax)
+	}
+	file, err := parseObject(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
 	}
 	for _, key := range file.keys() {
 		if key != "topics" {
@@ -93,6 +119,9 @@ func parseTopic(inv *invocation.Invocation, name string, text json.RawMessage) (
 
 // parse reads the topic's own keys, and returns its groups.
 func (t *declaredTopic) parse(text json.RawMessage) (groups jsonObject, err error) {
+	if err := protocol.ValidateLookup([]byte(t.name)); err != nil {
+		return nil, err
+	}
 	object, err := parseObject(text)
 	if err != nil {
 		return nil, err
@@ -115,6 +144,9 @@ func (t *declaredTopic) parse(text json.RawMessage) (groups jsonObject, err erro
 }
 
 func (g *declaredGroup) parse(inv *invocation.Invocation, text json.RawMessage) error {
+	if err := protocol.ValidateGroup([]byte(g.name)); err != nil {
+		return err
+	}
 	object, err := parseObject(text)
 	if err != nil {
 		return err

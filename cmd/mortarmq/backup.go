@@ -135,7 +135,8 @@ func (s *backupStatus) String() string {
 }
 
 func backupVerify(inv *invocation.Invocation) *cobra.Command {
-	return &cobra.Command{
+	var manifestOnly bool
+	cmd := &cobra.Command{
 		Use:   "verify DIR",
 		Short: "Check a backup, without a broker",
 		Long: `Check the manifest, every file and every record of a backup. It names the first file that is missing or damaged,
@@ -150,6 +151,9 @@ Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
 				return backupError(err)
 			}
 			defer b.Close()
+			if manifestOnly {
+				return invocation.PrintRow(inv, backupRowOf(&b.Manifest, 0))
+			}
 			var done atomic.Int64
 			total := uint64(b.Bytes())
 			stop := inv.Progress(func() string {
@@ -163,6 +167,8 @@ Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
 			return invocation.PrintRow(inv, backupRowOf(&b.Manifest, 0))
 		}),
 	}
+	cmd.Flags().BoolVar(&manifestOnly, "manifest-only", false, "only check that DIR holds a finished backup")
+	return cmd
 }
 
 func backupUnfence(inv *invocation.Invocation) *cobra.Command {

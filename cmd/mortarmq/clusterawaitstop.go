@@ -15,9 +15,11 @@ func clusterAwaitStop(inv *invocation.Invocation) *cobra.Command {
 		Use:   "await-stop",
 		Short: "Wait until a node can stop without stopping writes",
 		Long: `Wait until the cluster can do without the node that --admin names. That is when the node reports
-all three healthy and connected, or when it is itself unhealthy or does not respond. It needs no token, and
-suits a hook that runs before a broker is stopped. If --admin lists several nodes, it takes the one whose name
-begins with this host's.
+all three healthy and connected, when it has stopped, or when it has been unhealthy or silent for 10 s or half
+of --timeout. A node takes up to 3 s to notice that another has frozen.
+
+It needs no token, and suits a hook that runs before a broker is stopped. If --admin lists several nodes, it
+takes the one whose name begins with this host's.
 
 After --timeout, here 10 minutes by default, the exit code is 3.`,
 		Example: `  mortarmq cluster await-stop --admin node-1 --timeout 5m`,

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
@@ -24,19 +25,31 @@ func TestAwaitStop_WaitsOnlyForANodeThatTheClusterNeeds(t *testing.T) {
 	}
 	whole, needed, unhealthy, stopped := node(ok, ok), node(unavailable, ok), node(unavailable, unavailable), node(ok, ok)
 	stopped.Close()
+	var requests atomic.Int32
+	electing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if requests.Add(1) <= 4 {
+			w.WriteHeader(unavailable)
+		}
+		fmt.Fprint(w, `{"state": "no leader is known"}`)
+	}))
+	defer electing.Close()
 	for _, c := range []struct {
 		admin, timeout string
 		code           int
 		stderr         string
 	}{
 		{whole.URL, "1m", exit.OK, ""},
-		{unhealthy.URL, "1m", exit.OK, "does not serve"},
+		{unhealthy.URL, "6s", exit.OK, "does not serve"},
+		{electing.URL, "1m", exit.OK, ""},
+		{strings.Replace(needed.URL, "http", "https", 1), "2s", exit.Unreachable, "the cluster is not ready"},
 		{stopped.URL, "1m", exit.OK, "does not serve"},
 		{needed.URL, "600ms", exit.Unreachable, "the cluster is not ready"},
 		{whole.URL + "," + needed.URL, "1m", exit.Usage, "only the node to stop"},
 	} {
 		r := mortarmq(t, "", "cluster", "await-stop", "--admin", c.admin, "--timeout", c.timeout)
-		if r.code != c.code || !strings.Contains(r.stderr, c.stderr) {
+		isEarly := c.stderr == "" && strings.Contains(r.stderr, "does not serve")
+		if r.code != c.code || isEarly || !strings.Contains(r.stderr, c.stderr) {
 			t.Errorf("exit code %d, want %d with %q: %s", r.code, c.code, c.stderr, r.stderr)
 		}
 	}

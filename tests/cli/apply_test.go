@@ -56,16 +56,21 @@ func TestApply_CheckNamesTheKeyWithoutABroker(t *testing.T) {
 	none := &harness.Daemon{ClientAddr: harness.LastingAddr(), AdminAddr: harness.LastingAddr()}
 	run(t, none, 0, "", "apply", "--check", declarations(t, `"t": {"compact": true, "groups": {"g": {"from": "latest"}}}`))
 	for topics, want := range map[string]string{
-		`"t": 1`:                                  "topics.t: must be an object",
-		`"t": {"retension": "1d"}`:                `topics.t: unknown key "retension": did you mean "retention"`,
-		`"t": {"retention": "soon"}`:              "topics.t: --retention is",
-		`"t": {"retention": ["1d", "2d"]}`:        "retention takes one value",
-		`"t": {"partitions": null}`:               "partitions is null",
-		`"t": {"partitions": 70000}`:              "--partitions",
-		`"t": {"groups": []}`:                     "topics.t: groups must be an object",
-		`"t": {"groups": {"g": {"from": "now"}}}`: "topics.t.groups.g: --from is",
-		`}, "users": {`:                           `unknown key "users"`,
-		`"t"`:                                     "is not a JSON object",
+		`"t": {}, "t": {}`:                         `topics: has the key "t" twice`,
+		`"t": {"compact": true, "compact": false}`: `topics.t: has the key "compact" twice`,
+		`"a b": {}`:                                `topic name "a b"`,
+		`"t": {"groups": {"$g": {}}}`:              `group name "$g"`,
+		"\n\n,":                                    "line 3",
+		`"t": 1`:                                   "topics.t: must be an object",
+		`"t": {"retension": "1d"}`:                 `topics.t: unknown key "retension": did you mean "retention"`,
+		`"t": {"retention": "soon"}`:               "topics.t: --retention is",
+		`"t": {"retention": ["1d", "2d"]}`:         "retention takes one value",
+		`"t": {"partitions": null}`:                "partitions is null",
+		`"t": {"partitions": 70000}`:               "--partitions",
+		`"t": {"groups": []}`:                      "topics.t: groups must be an object",
+		`"t": {"groups": {"g": {"from": "now"}}}`:  "topics.t.groups.g: --from is",
+		`}, "users": {`:                            `unknown key "users"`,
+		`"t"`:                                      "is not a JSON object",
 	} {
 		wantError(t, none, 2, want, "apply", "--check", declarations(t, topics))
 	}

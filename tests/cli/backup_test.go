@@ -26,6 +26,7 @@ func TestBackup_OverTLSNeedsTheAdminGrantAndIsAudited(t *testing.T) {
 	wantError(t, d, 4, "admin", by("team", "backup", dir)...)
 	wantError(t, d, 4, "admin", by("team", "backup", "unfence")...)
 	wantError(t, d, 1, "incomplete backup", "backup", "verify", dir)
+	wantError(t, d, 1, "incomplete backup", "backup", "verify", dir, "--manifest-only")
 	if out := run(t, d, 0, "", by("ops", "backup", dir, "--final")...); !strings.Contains(out, "\ttrue\t5120\t") {
 		t.Errorf("backup prints %q", out)
 	}
@@ -41,5 +42,6 @@ func TestBackup_OverTLSNeedsTheAdminGrantAndIsAudited(t *testing.T) {
 		t.Fatalf("cannot damage %v", files)
 	}
 	wantError(t, d, 1, files[0], "backup", "verify", dir)
+	run(t, d, 0, "", "backup", "verify", dir, "--manifest-only")
 	wantError(t, d, 2, "contains other files", by("ops", "backup", filepath.Dir(dir))...)
 }

@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
@@ -23,6 +25,9 @@ const (
 	probeTimeout = 5 * time.Second
 	// readyNoteEvery is the least time between two notes on what AwaitReady waits for.
 	readyNoteEvery = 5 * time.Second
+	// electionAllowance is how long a node may be unhealthy and still be needed. Both survivors of a leader's failure
+	// are unhealthy until they have elected another.
+	electionAllowance = 10 * time.Second
 )
 
 // AwaitReady returns once /readyz of every admin address reports, in the same round, that the cluster is ready. Asking
@@ -40,7 +45,7 @@ func (c Client) AwaitReady(ctx context.Context, limit time.Duration) error {
 }
 
 // AwaitDispensable returns once stopping the node at the admin address would not stop writes: the cluster is ready,
-// or that node does not serve anyway.
+// or that node has not served for a while.
 func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error {
 	hosts, err := c.inv.AdminHosts()
 	if err != nil {
@@ -56,6 +61,7 @@ func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error
 	if err != nil {
 		return err
 	}
+	lastServed, allowance := time.Now(), min(electionAllowance, limit/2)
 	return c.await(ctx, limit, func(waiting context.Context) error {
 		notReady := probeAll(waiting, web, hosts)
 		if notReady == nil || exit.HasCode(notReady) {
@@ -63,12 +69,27 @@ func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error
 		}
 		ctx, cancel := context.WithTimeout(waiting, probeTimeout)
 		defer cancel()
-		if _, err := web.get(ctx, web.scheme+"://"+hosts[0]+"/healthz"); err == nil || waiting.Err() != nil {
+		r, err := web.get(ctx, web.scheme+"://"+hosts[0]+"/healthz")
+		if !showsOutage(r, err) {
+			lastServed = time.Now()
+			return notReady
+		}
+		hasStopped := errors.Is(err, syscall.ECONNREFUSED)
+		if waiting.Err() != nil || (!hasStopped && time.Since(lastServed) < allowance) {
 			return notReady
 		}
 		c.inv.Note("the node does not serve: %v", notReady)
 		return nil
 	})
+}
+
+// showsOutage reports whether the result of a health check means that the node is unhealthy, silent or unreachable. Other
+// errors, such as those of TLS, say nothing about the node.
+func showsOutage(r response, err error) bool {
+	netErr, ok := errors.AsType[*net.OpError](err)
+	isUnreachable := ok && netErr.Op == "dial"
+	isUnhealthy := err != nil && r.body != nil
+	return isUnhealthy || isUnreachable || errors.Is(err, context.DeadlineExceeded)
 }
 
 // isNamedLikeThisHost compares the first labels of an address and of the host's name.
