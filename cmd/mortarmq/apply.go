@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -34,8 +33,8 @@ the flags of 'topics create' and 'groups create', and a list repeats a flag:
 
 apply deletes nothing. Topics, groups and settings that the file omits stay as they are, and "from" moves
 no existing group. It refuses a change that would remove messages: a lower retention, retention of unread
-messages, or compaction. Make such a change with 'topics update' first. A higher partition count is
-applied, which moves keys and cannot be undone.
+messages, or new or earlier compaction, also through a Kafka config. Make such a change with
+'topics update' first. A higher partition count is applied, which moves keys and cannot be undone.
 
 apply stops at the first error, and is safe to repeat. --timeout applies to each topic and group.
 
@@ -119,7 +118,7 @@ func (a *applier) applyTopic(ctx context.Context, t declaredTopic) (created bool
 			t.partitions, existing.Partitions)
 	}
 	if settings != nil {
-		if err := a.refuseRemoval(ctx, t.name, settings); err != nil {
+		if err := refuseRemoval(ctx, a.broker, t, settings); err != nil {
 			return false, err
 		}
 		if err := changeTopic(ctx, a.inv, a.broker, t.name, settings, t.kafka, a.broker.UpdateTopic); err != nil {
@@ -130,36 +129,6 @@ func (a *applier) applyTopic(ctx context.Context, t declaredTopic) (created bool
 		_, err = a.broker.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{})
 	}
 	return false, err
-}
-
-// refuseRemoval returns an error if the patch would make a topic remove messages that it keeps now.
-func (a *applier) refuseRemoval(ctx context.Context, topic string, patch []byte) error {
-	before, err := readCleanupSettings(ctx, a.broker, topic)
-	if err != nil {
-		return err
-	}
-	after := before
-	after.Compact, after.Kafka = nil, nil // decoding would write to what they share with before
-	if err := json.Unmarshal(patch, &after); err != nil {
-		return err
-	}
-	lowered := func(from, to uint64) bool { return to != 0 && (from == 0 || to < from) }
-	compacts := func(s cleanupSettings) bool { return s.Compact != nil && *s.Compact }
-	var key string
-	switch {
-	case lowered(before.RetentionMs, after.RetentionMs):
-		key = "retention"
-	case lowered(before.RetentionBytes, after.RetentionBytes):
-		key = "retention-bytes"
-	case after.RetentionUnread == "delete" && before.RetentionUnread != "delete":
-		key = "retention-unread"
-	case compacts(after) && !compacts(before):
-		key = "compact"
-	default:
-		return nil
-	}
-	return exit.Refusedf("the new %s would remove messages: if you want that, set it with "+
-		"'mortarmq topics update %s --%[1]s', and apply again", key, topic)
 }
 
 func (a *applier) applyGroup(ctx context.Context, topic string, g declaredGroup) (created bool, err error) {

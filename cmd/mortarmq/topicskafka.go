@@ -49,15 +49,22 @@ type cleanupSettings struct {
 }
 
 func readCleanupSettings(ctx context.Context, c *client.Client, topic string) (s cleanupSettings, err error) {
-	text, err := c.TopicSettings(ctx, topic)
-	s.spread = errors.Is(err, protocol.CodeSpreadTopic)
-	if s.spread {
-		text, err = spreadSettings(ctx, c, topic)
-	}
+	text, spread, err := readTopicSettings(ctx, c, topic)
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}
+	s.spread = spread
 	return s, err
+}
+
+// readTopicSettings returns the settings of a plain or spread topic, as a JSON object.
+func readTopicSettings(ctx context.Context, c *client.Client, topic string) (text []byte, spread bool, err error) {
+	text, err = c.TopicSettings(ctx, topic)
+	if !errors.Is(err, protocol.CodeSpreadTopic) {
+		return text, false, err
+	}
+	text, err = spreadSettings(ctx, c, topic)
+	return text, true, err
 }
 
 // spreadSettings returns the settings of a spread topic from the first replica group that responds.

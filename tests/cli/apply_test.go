@@ -51,6 +51,37 @@ func TestApply_CreatesUpdatesAndDeletesNothing(t *testing.T) {
 	apply(`"t": {"retention": "1d", "retention-unread": "delete", "retention-bytes": 0}`)
 }
 
+func TestApply_RefusesRemovalUnderEveryName(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	const topics = `"t": {"retention": "7d"}, "c": {"compact": true, "compact-min-lag": "1h"},
+		"dormant": {"retention": "1h", "kafka-config": "cleanup.policy=compact"}`
+	run(t, d, 0, "", "apply", declarations(t, topics))
+	for change, key := range map[string]string{
+		`"t": {"kafka-config": "retention.ms=1000"}`:           "retention",
+		`"t": {"kafka-config": "retention.bytes=1000"}`:        "retention-bytes",
+		`"c": {"compact-min-lag": "1m"}`:                       "compact-min-lag",
+		`"c": {"kafka-config": "min.compaction.lag.ms"}`:       "compact-min-lag",
+		`"c": {"kafka-config": "delete.retention.ms=1"}`:       "compact-tombstone",
+		`"dormant": {"kafka-config": "cleanup.policy=delete"}`: "kafka-config",
+		`"dormant": {"kafka-config": "cleanup.policy"}`:        "",
+	} {
+		_, stderr := runBoth(t, d, 4, "", "apply", declarations(t, change))
+		if key != "" && !strings.Contains(stderr, "the new "+key+" would remove messages") {
+			t.Errorf("%s: want a refusal of %s: %s", change, key, stderr)
+		}
+	}
+
+	for _, harmless := range []string{
+		topics,
+		`"t": {"kafka-config": "retention.ms=-1", "compact-tombstone": "1s"}`,
+		`"c": {"compact-min-lag": "2h", "compact-tombstone": "2d"}`,
+		`"dormant": {"retention": "1m", "kafka-config": "max.message.bytes=100000"}`,
+	} {
+		run(t, d, 0, "", "apply", declarations(t, harmless))
+	}
+}
+
 func TestApply_CheckNamesTheKeyWithoutABroker(t *testing.T) {
 	t.Parallel()
 	none := &harness.Daemon{ClientAddr: harness.LastingAddr(), AdminAddr: harness.LastingAddr()}
