@@ -43,6 +43,9 @@ func (b *broker) stop() error {
 			b.log.Warn("client connections did not close cleanly", logevent.BrokerDrainFailed.Attr(), "error", err) // theirs, not ours: they reconnect
 		}
 		cancel()
+		if b.node != nil {
+			b.delayStop()
+		}
 	}
 	b.stopListeners(afterClientPort)
 	if b.backend != nil {
@@ -77,6 +80,10 @@ func (b *broker) transferLeadership(timeout time.Duration) {
 			logevent.StopTransferFailed.Attr(), "error", err)
 	}
 }
+
+// delayStop keeps an unready node and its Kafka port for stop_delay_ms, so that a proxy withdraws the node's address
+// before it disappears. Kafka clients still dial a former leader, and would otherwise wait for their dial timeout.
+func (b *broker) delayStop() { time.Sleep(ms(b.config.StopDelayMs)) }
 
 // saveLeases runs before the client port closes, which ends the leases.
 func (b *broker) saveLeases() (took time.Duration) {

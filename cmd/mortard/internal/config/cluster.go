@@ -251,6 +251,7 @@ func (c *Config) checkTimeouts() []error {
 		{"quorum_timeout_ms", c.QuorumTimeoutMs, 1},
 		{"follower_soft_gap_ms", c.FollowerSoftGapMs, 1},
 		{"follower_hard_gap_ms", c.FollowerHardGapMs, 1},
+		{"stop_delay_ms", c.StopDelayMs, 0},
 	} {
 		if ms.value < ms.least || ms.value > maxClusterMs {
 			errs = append(errs, fmt.Errorf("%s is %d: use %d to %d", ms.key, ms.value, ms.least, maxClusterMs))

@@ -112,6 +112,7 @@ func TestCheckCluster_SaysWhatIsWrong(t *testing.T) {
 		"a lease too short":          {func(c *Config) { c.LeaseMs = 399 }, "lease_ms is 399: use 400 to"},
 		"a heartbeat too short":      {func(c *Config) { c.LeaseHeartbeatMs = 9 }, "lease_heartbeat_ms is 9: use 10 to"},
 		"no time for a quorum":       {func(c *Config) { c.QuorumTimeoutMs = 0 }, "quorum_timeout_ms is 0"},
+		"a negative stop delay":      {func(c *Config) { c.StopDelayMs = -1 }, "stop_delay_ms is -1: use 0 to"},
 		"a soft gap of nothing":      {func(c *Config) { c.FollowerSoftGapMs = 0 }, "follower_soft_gap_ms is 0"},
 		"a soft gap of no bytes":     {func(c *Config) { c.FollowerSoftGapBytes = 0 }, "follower_soft_gap_bytes is 0"},
 		"a hard gap of two hours":    {func(c *Config) { c.FollowerHardGapMs = 7_200_000 }, "follower_hard_gap_ms is 7200000: use 1 to 3600000"},

@@ -88,6 +88,7 @@ type Config struct {
 	FollowerSoftGapBytes int64
 	FollowerHardGapMs    int64
 	FollowerOffloadBytes int64
+	StopDelayMs          int64
 
 	Shards     int
 	IOBackend  string

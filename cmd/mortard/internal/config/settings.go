@@ -137,6 +137,8 @@ var settings = []setting{
 	{"follower_offload_bytes", "0 or more", func(c *Config) any { return &c.FollowerOffloadBytes },
 		"bytes per second, committed or read from disk in one shard, " +
 			"above which the leader moves backlog consumers to a follower; 0 never moves them"},
+	{"stop_delay_ms", "0 to 1h", func(c *Config) any { return &c.StopDelayMs },
+		"how long a stopping cluster node stays after its handover, unready, and refers Kafka clients to the leader"},
 	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
