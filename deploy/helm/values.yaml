@@ -74,9 +74,12 @@ upgrade:
   check: true
   # How long that check waits, and how long a stopping pod waits for the other two.
   waitSeconds: 120
-  # How long a new pod is ready before the next one stops. Clients must have learned its address by then, and DNS
-  # caches usually keep the old one for 30 s.
+  # How long a new pod is ready before the next one stops. Clients must have learned its address by then: DNS
+  # caches usually keep the old one for 30 s, and franz-go its dead connections.
   minReadySeconds: 35
+  # How long a pod stays after its handover. Its readiness probe takes 4 s to fail, and then every machine must learn
+  # that its Service has no pod.
+  stopDelaySeconds: 8
 
 monitoring:
   serviceMonitor: false

@@ -156,6 +156,7 @@ func TestInteropChart_WrongValuesNameTheirKey(t *testing.T) {
 		"storage: {size: big}":                "storage/size",
 		"tls: {enable: false}":                "enable",
 		"config: {data_dir: /tmp}":            "config/data_dir",
+		"config: {peer_tls: false}":           "config/peer_tls",
 		"config: {log_format: xml}":           "config/log_format",
 		"users: {shop: {publish: orders}}":    "users/shop/publish",
 		"users: {shop: {token: abc}}":         "token",

@@ -45,8 +45,8 @@ var intendedDifferences = []string{
 	// Users, and the Jobs that reach the admin port.
 	"volumes[auth]", "volumes[client]", "volumeMounts[auth]", "volumeMounts[client]",
 	"ingress[2].from[1]", "ingress[2].from[2]",
-	// The wait before a stop.
-	"lifecycle.preStop", "terminationGracePeriodSeconds",
+	// The waits before and after a handover.
+	"lifecycle.preStop", "env[MORTAR_STOP_DELAY_MS]", "terminationGracePeriodSeconds",
 	// The default, which the chart spells out.
 	"httpGet.scheme",
 }

@@ -18,6 +18,9 @@ import (
 // interval gives each client 1,000 messages a second.
 const interval = time.Millisecond
 
+// Each client has its own topic.
+const goTopic, kafkaTopic = "go", "franz-go"
+
 // fate is what became of a message.
 type fate struct {
 	due, acknowledged, delivered time.Time
@@ -36,7 +39,7 @@ type load struct {
 
 // startLoads starts a load with the Go client and one with franz-go, both with their default settings.
 func startLoads(r release) []*load {
-	loads := []*load{{topic: "go"}, {topic: "franz-go"}}
+	loads := []*load{{topic: goTopic}, {topic: kafkaTopic}}
 	for _, l := range loads {
 		r.mortarmq("topics", "create", l.topic)
 	}

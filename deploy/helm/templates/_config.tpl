@@ -26,7 +26,7 @@
 {{- range $i, $host := include "mortarmq.hosts" . | splitList "," }}
   {{- $peer := dict "node_id" $i "addr" (print $host ":7189") "client_addr" (print $host ":7188") }}
   {{- if $v.listeners.kafka }}
-    {{- $_ := set $peer "kafka_addr" (print $host ":9092") }}
+    {{- $_ := set $peer "kafka_addr" (print (include "mortarmq.kafkaHost" (list $ $i)) ":9092") }}
   {{- end }}
   {{- with $v.externalKafka.hosts }}
     {{- $_ := set $peer "kafka_external_addr" (print (index . $i) ":9094") }}

@@ -34,12 +34,17 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "mortarmq.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{- /* The DNS name of the Service at which Kafka clients reach a node. Takes (list $ NODE). */}}
+{{- define "mortarmq.kafkaHost" -}}
+{{ include "mortarmq.name" (first .) }}-{{ last . }}.{{ (first .).Release.Namespace }}.svc
+{{- end }}
+
 {{- /* Every name by which a broker is reached, as a JSON list. */}}
 {{- define "mortarmq.dnsNames" -}}
 {{- $name := include "mortarmq.name" . }}
 {{- $names := list "localhost" }}
-{{- range $host := include "mortarmq.hosts" . | splitList "," }}
-  {{- $names = concat $names (list $host (print $host ".cluster.local")) }}
+{{- range $i, $host := include "mortarmq.hosts" . | splitList "," }}
+  {{- $names = concat $names (list $host (print $host ".cluster.local") (include "mortarmq.kafkaHost" (list $ $i))) }}
 {{- end }}
 {{- range $service := list $name (print $name "-admin") (print $name "-rocketmq") }}
   {{- $inNamespace := print $service "." $.Release.Namespace }}

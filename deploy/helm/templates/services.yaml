@@ -63,6 +63,24 @@ spec:
   ports:
     - {name: rocketmq, port: 8081, targetPort: rocketmq}
 {{- end }}
+{{- if .Values.listeners.kafka }}
+{{- range $i := until (include "mortarmq.nodes" . | int) }}
+---
+# The address that a node advertises to Kafka clients, which still dial it after the pod has stopped. A Service without
+# a ready pod refuses them at once. The pod's own address would drop their packets until their dial times out.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $i }}
+  labels:
+    {{- include "mortarmq.labels" $ | nindent 4 }}
+spec:
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $i }}
+  ports:
+    - {name: kafka, port: 9092, targetPort: kafka}
+{{- end }}
+{{- end }}
 {{- range $i, $host := .Values.externalKafka.hosts }}
 ---
 apiVersion: v1

@@ -34,8 +34,8 @@ spec:
     spec:
       {{- include "mortarmq.pod" . | nindent 6 }}
       {{- include "mortarmq.spread" (list . $name) | nindent 6 }}
-      # The wait before a stop, and then a graceful shutdown of up to 82 s.
-      terminationGracePeriodSeconds: {{ add $v.upgrade.waitSeconds 90 }}
+      # The wait before a stop, and then a graceful shutdown of up to 82 s plus its delay.
+      terminationGracePeriodSeconds: {{ add $v.upgrade.waitSeconds $v.upgrade.stopDelaySeconds 90 }}
       containers:
         - name: mortard
           {{- include "mortarmq.container" . | nindent 10 }}
@@ -55,6 +55,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            # Not in the configuration file, where 0.8.0 would refuse it.
+            - name: MORTAR_STOP_DELAY_MS
+              value: {{ mul $v.upgrade.stopDelaySeconds 1000 | quote }}
             # For the hook below, and for mortarmq under kubectl exec.
             {{- include "mortarmq.clientEnv" . | nindent 12 }}
           ports:
