@@ -53,12 +53,9 @@ func shardsText(ids []int) string {
 func (e *Engine) servingHealth() Health {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var stalled bool
 	var majorityFull []int
 	for i, s := range e.shards {
-		flushing, full := s.DiskHealth()
-		stalled = stalled || flushing > diskStallTimeout
-		if full {
+		if s.MajorityFull() {
 			majorityFull = append(majorityFull, i)
 		}
 	}
@@ -71,7 +68,7 @@ func (e *Engine) servingHealth() Health {
 		return Health{Failure: metadataQuarantineText(e.coord.Registry().QuarantineReason(), e.quarantineReports)}
 	case e.coord.Trouble() != "":
 		return Health{Failure: e.coord.Trouble()}
-	case stalled:
+	case e.opts.cluster == nil && e.shards.PollWrites(0) > diskStallTimeout: // a node reports it in NodeStatus
 		return Health{Failure: "a disk write has stalled: publishes are waiting for it"}
 	case len(e.quarantineReports) > 0:
 		return Health{

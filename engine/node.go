@@ -162,7 +162,8 @@ type Node struct {
 	diverged               bool
 	takeoverLastPossibleAt time.Duration // when it last seemed that a peer could replace this damaged leader
 	lastBulkTransferID     uint32
-	diskStalled            bool
+	writeStalled           bool // a journal write is older than diskStallTimeout
+	diskStalled            bool // as reported to the state machine: writeStalled, or a slow reopening
 	diskFailed             bool // the disk has failed; only a restart clears this
 	progressBuffer         replica.Progress
 	spareEventBuffer       []nodeEvent
@@ -354,7 +355,8 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	}
 	n.spareEventBuffer = events
 	n.clusterTimekeeper.onTurn(n.now(), n.engine.Load(), n.latestStatus.Load().LeaderName != "")
-	writeAge := n.pollLogsAndDisks()
+	writeAge := n.pollWrites()
+	n.pollLogsAndDisks()
 	n.executeOutputs() // a handover is logged with the reasons that caused it
 	n.fitness.setUnfitReason(reasonStalledDisk, n.stateMachine.ObserveWrite(n.now(), writeAge))
 	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.latestClockStatus.Load().Wrong)
@@ -402,9 +404,23 @@ const minControlLoopPause = time.Millisecond
 // logPollInterval is the longest time between two polls of the logs.
 const logPollInterval = 50 * time.Millisecond
 
-// pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine. It returns the age
-// of the oldest unfinished journal write, or 0.
-func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
+// pollWrites returns the age of the oldest unfinished journal write, or 0, and logs each stall once. It includes an
+// engine that is being closed, because that waits for its writes.
+func (n *Node) pollWrites() (oldest time.Duration) {
+	if e := cmp.Or(n.engine.Load(), n.reopener.closingEngine.Load()); e != nil {
+		oldest = e.shards.PollWrites(logPollInterval)
+	}
+	stalled := oldest > diskStallTimeout
+	if stalled && !n.writeStalled {
+		n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
+			"after", diskStallTimeout)
+	}
+	n.writeStalled = stalled
+	return oldest
+}
+
+// pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine.
+func (n *Node) pollLogsAndDisks() {
 	e := n.engine.Load()
 	if e == nil {
 		n.reopener.retryIfDue(n.now())
@@ -412,28 +428,19 @@ func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
 				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
-			if n.reopener.awaitsWrite() {
-				logDiskStalled(n.log)
-			}
 			n.stateMachine.DiskStalled(n.now(), true)
 		}
-		return 0
+		return
 	}
 	for i, s := range e.shards {
 		n.logStates.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
-		changed, since := s.CopyLogProgress(&n.progressBuffer)
-		if changed {
+		if s.CopyLogProgress(&n.progressBuffer) {
 			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)
 			n.diverged = n.diverged || n.progressBuffer.Diverged
 			n.logStates.getOrCreate(i).mayLackCommittedRounds = !n.progressBuffer.Complete
 			n.logStates.getOrCreate(i).commitLag.localCommit = n.progressBuffer.Commit
 		}
-		if since != 0 {
-			writeAge = max(writeAge, e.now()-since)
-		}
 	}
-	// Right after a freeze, a flush may look slow only because the whole process was suspended.
-	stalled := writeAge > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout
 	if n.logStates.any((*logState).isDamaged) {
 		n.maybeBecomeSuspect()
 	}
@@ -443,19 +450,10 @@ func (n *Node) pollLogsAndDisks() (writeAge time.Duration) {
 	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
 	n.diskMonitor.updateSpace(n.now(), e.shards)
 	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.coord)
-	if stalled != n.diskStalled {
-		n.diskStalled = stalled
-		if stalled {
-			logDiskStalled(n.log)
-		}
-		n.stateMachine.DiskStalled(n.now(), stalled)
+	if n.writeStalled != n.diskStalled {
+		n.diskStalled = n.writeStalled
+		n.stateMachine.DiskStalled(n.now(), n.diskStalled)
 	}
-	return writeAge
-}
-
-func logDiskStalled(log *slog.Logger) {
-	log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
-		"after", diskStallTimeout)
 }
 
 func (n *Node) handleEvent(ev *nodeEvent) {
@@ -684,7 +682,7 @@ func (n *Node) publishNodeStatus() {
 	}
 	n.announcer.update(n.now(), announced, &st)
 	st.CatchupStalled = n.logStates.any((*logState).isCatchupStalled)
-	st.ReopenAwaitsWrite = st.Stalled && n.reopener.awaitsWrite()
+	st.ReopenAwaitsWrite = st.Stalled && n.writeStalled && n.reopener.closingEngine.Load() != nil
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logStates.any((*logState).isRebuilding))
 	n.leaderLeaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
 	n.updateReadRole(&st)

@@ -191,7 +191,7 @@ func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) 
 	var stopped, resumed []int
 	for log, s := range shards {
 		refusal := m.majorityRefusal(o, log)
-		switch _, was := s.DiskHealth(); {
+		switch was := s.MajorityFull(); {
 		case refusal != nil && !was:
 			stopped = append(stopped, log)
 		case refusal == nil && was:

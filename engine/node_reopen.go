@@ -105,18 +105,6 @@ func (r *engineReopener) isStalled(now time.Duration) bool {
 	return r.inProgress && now-r.startedAt > diskStallTimeout
 }
 
-// awaitsWrite reports whether the previous engine cannot close, because a write to a journal has not completed.
-func (r *engineReopener) awaitsWrite() bool {
-	if e := r.closingEngine.Load(); e != nil {
-		for _, s := range e.shards {
-			if _, since := s.CopyLogProgress(&replica.Progress{}); since != 0 {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 func (r *engineReopener) postpone(o replica.Output) {
 	r.postponedOutputs = append(r.postponedOutputs, o)
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // formedWithLogs is formed with several journals on each node.
@@ -181,5 +183,42 @@ func TestSickDisk_ALeaderCrashesWithManyUnflushedRounds(t *testing.T) {
 	}
 	if sum.In[crashWhileAhead] == 0 {
 		t.Errorf("no run had a %s", crashWhileAhead)
+	}
+}
+
+func TestSickDisk_APauseDuringAWriteIsNoStall(t *testing.T) {
+	const ms, stallTimeout = time.Millisecond, 2 * time.Second
+	for name, c := range map[string]struct {
+		pause, hangsAfter     time.Duration // hangsAfter: how long the write outlasts the pause
+		leads, unfit, stalled bool
+	}{
+		"a leader's pause":   {leads: true, pause: 600 * ms, hangsAfter: 100 * ms},
+		"a leader's stall":   {leads: true, pause: 300 * ms, hangsAfter: 400 * ms, unfit: true},
+		"a follower's pause": {pause: 5 * time.Second, hangsAfter: 100 * ms},
+		"a follower's stall": {pause: 5 * time.Second, hangsAfter: stallTimeout - 100*ms, stalled: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const hangsBefore = 250 * ms
+			s := formedWithLogs(t, 1)
+			s.slowestOf(t, 50, 0)
+			w := s.w
+			h, followers := s.roles()
+			if !c.leads {
+				h = followers[0]
+			}
+			h.hangFor(hangsBefore+c.pause+c.hangsAfter, simdisk.Fault{Kind: ring.WriteSync, Count: 1})
+			s.slowestOf(t, 1, hangsBefore)
+			h.standStill()
+			w.run(w.now+c.pause, nil)
+			h.goOn()
+			unfit := false
+			w.run(w.now+2*stallTimeout, func() bool {
+				unfit = unfit || h.node.Status().Unfit != 0
+				return false
+			})
+			if stalled := h.said[logevent.DiskStalled]; unfit != c.unfit || stalled != c.stalled {
+				t.Errorf("unfit is %v, and stalled is %v: %s", unfit, stalled, w.report())
+			}
+		})
 	}
 }

@@ -76,9 +76,9 @@ type Node struct {
 	promotion     voterPromotion
 	featureLevels featureLevelTable
 
-	fitness       fitness
-	stallDetector stallDetector
-	outage        outageWatch
+	fitness           fitness
+	followersLagUntil time.Duration // see ObserveWrite
+	outage            outageWatch
 
 	diskStalled, diskFailed, resignedUntilRestart bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.

@@ -14,49 +14,25 @@ const (
 	// just because it finished first.
 	maxFollowerFlushLag = maxLeaderWriteAge / 2
 	followerLagWindow   = 2 * time.Second
-	// maxObservationGap is the longest time between two observations of a process that was not paused.
-	maxObservationGap = maxLeaderWriteAge / 2
 )
 
-// stallDetector tells a leader's stalled disk from faults that another leader would have too.
-type stallDetector struct {
-	observedAt        time.Duration
-	resumedAt         time.Duration // when the process last resumed after a pause
-	followersLagUntil time.Duration
-}
-
-// ObserveWrite takes the age of this node's oldest unfinished journal write, or 0 if there is none. It reports whether
-// the host should add StalledDisk to the reasons of SetUnfitness. The host calls it at least every 200 ms, after it has
-// reported the logs' progress.
+// ObserveWrite takes the age of this node's oldest unfinished journal write without pauses of the process, or 0 if
+// there is none. It reports whether the host should add StalledDisk to the reasons of SetUnfitness. The host calls it
+// at least every 200 ms, after it has reported the logs' progress.
 func (n *Node) ObserveWrite(now, age time.Duration) (stalled bool) {
 	n.advanceClock(now)
-	age = n.stallDetector.discountPause(n.now, age)
 	if n.role != leader || len(n.peers) == 0 || mutant.Is("stalled-leader-stays") {
 		return false
 	}
-	keepUp := n.stallDetector.observeFollowers(n.now, n.peers, &n.cfg)
-	return age > maxLeaderWriteAge && (keepUp || mutant.Is("stall-ignores-followers"))
-}
-
-// discountPause returns the part of a write's age that has passed since the process was last paused. A write may have
-// finished unnoticed during a pause.
-func (d *stallDetector) discountPause(now, age time.Duration) time.Duration {
-	if now-d.observedAt > maxObservationGap && !mutant.Is("pause-counts-as-stall") {
-		d.resumedAt = now
-	}
-	d.observedAt = now
-	return min(age, now-d.resumedAt)
-}
-
-// observeFollowers notes any lag, and reports whether all followers are live voters whose disks keep up.
-func (d *stallDetector) observeFollowers(now time.Duration, peers []peerState, cfg *Config) bool {
+	// A fault that the followers have too is no reason to hand over.
 	live := true
-	for i := range peers {
-		p := &peers[i]
-		if p.lagsLongerThan(now, maxFollowerFlushLag) {
-			d.followersLagUntil = now + followerLagWindow
+	for i := range n.peers {
+		p := &n.peers[i]
+		if p.lagsLongerThan(n.now, maxFollowerFlushLag) {
+			n.followersLagUntil = n.now + followerLagWindow
 		}
-		live = live && p.standing == Voter && p.keepsUp(now, cfg)
+		live = live && p.standing == Voter && p.keepsUp(n.now, &n.cfg)
 	}
-	return live && now >= d.followersLagUntil
+	keepUp := live && n.now >= n.followersLagUntil
+	return age > maxLeaderWriteAge && (keepUp || mutant.Is("stall-ignores-followers"))
 }

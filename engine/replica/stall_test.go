@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // stallScenarios check how a cluster leaves a leader whose disk has stalled. Each returns what went wrong, and must do
@@ -130,15 +132,28 @@ func equallySlowDisksKeepTheLeader(t *testing.T) error {
 	return nil
 }
 
+// The host measures the write as the engine does.
 func pauseIsNoStall(t *testing.T) error {
+	const pollEvery = 50 * time.Millisecond
 	s := leadingTwoVoters(t)
-	began := s.now
-	s.observeWrite(began, DefaultHeartbeat)
+	var write stat.OldestWrite
+	write.Reset(func() time.Duration { return s.now })
+	write.Set(s.now)
+	observe := func(d time.Duration) (stalled bool) {
+		for range d / pollEvery {
+			s.advanceTime(pollEvery)
+			s.ack(2, Voter)
+			s.ack(3, Voter)
+			stalled = s.n.ObserveWrite(s.now, write.Poll(pollEvery)) || stalled
+		}
+		return stalled
+	}
+	observe(DefaultHeartbeat)
 	s.now += 700 * time.Millisecond
-	if s.observeWrite(began, maxLeaderWriteAge) {
+	if observe(maxLeaderWriteAge - DefaultHeartbeat) {
 		return errors.New("the pause counts toward the write's age")
 	}
-	if !s.observeWrite(began, DefaultHeartbeat) {
+	if !observe(pollEvery) {
 		return errors.New("a write that still hangs after the pause is not noticed")
 	}
 	return nil

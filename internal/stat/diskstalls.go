@@ -1,9 +1,6 @@
 package stat
 
-import (
-	"sync"
-	"time"
-)
+import "time"
 
 // NotableStallShare is the share of the time from which a disk's stalls are worth a warning. The alert
 // MortarMQDiskStalls and the console have the same threshold.
@@ -18,24 +15,4 @@ type DiskStalls struct {
 	Current time.Duration
 	// RecentShare is the share of the last complete period that was spent in stalls, from 0 to 1.
 	RecentShare float64
-}
-
-// SharedDiskStalls passes DiskStalls from the goroutine that measures them to any other.
-type SharedDiskStalls struct {
-	mu     sync.Mutex
-	stalls DiskStalls
-}
-
-// Load returns the latest figures.
-func (s *SharedDiskStalls) Load() DiskStalls {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.stalls
-}
-
-// Store replaces the figures.
-func (s *SharedDiskStalls) Store(stalls DiskStalls) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stalls = stalls
 }

@@ -73,10 +73,12 @@ func (l *Latency) Shard(id int) *ShardLatency {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for len(l.shards) <= id {
-		l.shards = append(l.shards, &ShardLatency{
+		s := &ShardLatency{
 			Topics: &l.Topics, id: len(l.shards), slowAfter: l.slowAfter, slow: l.slow,
 			Activity: &l.activity, Work: BackgroundWork{activity: &l.activity},
-		})
+		}
+		s.DiskStalls.Store(new(DiskStalls))
+		l.shards = append(l.shards, s)
 	}
 	return l.shards[id]
 }
@@ -117,10 +119,11 @@ func (l *Latency) Totals() (t Totals) {
 // ShardLatency holds the histograms of one shard.
 type ShardLatency struct {
 	// Publish and Stages count publish requests, Flush counts rounds, and Delivery counts messages.
-	Publish  Histogram
-	Stages   [Stages]Histogram
-	Flush    Histogram
-	Flushing atomic.Int64 // identifies a write in progress, or is 0; a value that persists is a stalled write
+	Publish Histogram
+	Stages  [Stages]Histogram
+	Flush   Histogram
+	// OldestWrite is set by the shard's journal.
+	OldestWrite OldestWrite
 	// Slow counts slow commits by their longest stage.
 	Slow [Stages]atomic.Uint64
 	// Backlogged counts the publish requests that several rounds left behind.
@@ -145,8 +148,8 @@ type ShardLatency struct {
 	// Work is written by the shard's store.
 	Work BackgroundWork
 
-	// DiskStalls is derived from samples of Flushing, outside the engine.
-	DiskStalls SharedDiskStalls
+	// DiskStalls is derived from samples of OldestWrite, outside the engine. It is replaced and never changed.
+	DiskStalls atomic.Pointer[DiskStalls]
 }
 
 // AddPublishes counts n publish requests to a topic that each took d.

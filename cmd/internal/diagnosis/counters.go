@@ -128,7 +128,9 @@ func intervalOf(o *Observation, target time.Duration) *interval {
 		v.backlogShare = min(float64(after.Backlogged-before.Backlogged)/float64(n), 1)
 	}
 	for shard := range min(len(before.Writes), len(after.Writes)) {
-		if id := after.Writes[shard]; id != 0 && id == before.Writes[shard] {
+		// A write also outlasts a measurement that a pause fills. Only an older node does not say whether it stalled.
+		stalled := shard >= len(v.stalls) || v.stalls[shard].Current > 0
+		if id := after.Writes[shard]; id != 0 && id == before.Writes[shard] && stalled {
 			v.writeHangs = true
 		}
 	}

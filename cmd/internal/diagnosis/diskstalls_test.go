@@ -79,3 +79,15 @@ func TestDiagnose_ReportsDiskStallsByShard(t *testing.T) {
 		t.Errorf("got %+v", nodes)
 	}
 }
+
+func TestDiagnose_BlamesAWriteInBothReadingsOnlyIfItHasStalled(t *testing.T) {
+	for current, want := range map[time.Duration]bool{0: false, watched: true} {
+		c := healthyCluster(1)
+		c.publishes(nil)
+		c.stall(0, current, current)
+		c[0].Before.Writes, c[0].After.Writes = []int64{0, 7}, []int64{0, 7}
+		if r := Diagnose("", watched, DefaultTarget, c); (r.Cause == CauseDisk) != want {
+			t.Errorf("with a stall of %v, the cause is %s: %s", current, r.Cause, r.Summary)
+		}
+	}
+}

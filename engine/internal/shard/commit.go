@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/invariant"
@@ -60,9 +59,6 @@ func (s *Shard) submitNextRoundIfLarge() {
 }
 
 func (s *Shard) sealGatheringRound() {
-	if s.inFlightRounds.Len() == 0 {
-		s.standaloneFlushingSince.Store(int64(s.cfg.Now()))
-	}
 	s.gatheringRound.timing = s.publishTimer.onSealed(s.gatheringRound.timing)
 	s.countFlushReason()
 	s.gatheringRound.number = s.journal.Seal()
@@ -125,11 +121,6 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 		invariant.Fail("shard.responses_match_round", "shard", s.id, "round", r.Number, "expected", pending.number)
 	}
 	s.inFlightRounds.Pop()
-	since := time.Duration(0)
-	if s.inFlightRounds.Len() > 0 {
-		since = s.cfg.Now()
-	}
-	s.standaloneFlushingSince.Store(int64(since))
 	if err != nil {
 		s.fail(err)
 		s.refuseResponses(&pending, s.failure.Load())

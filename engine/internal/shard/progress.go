@@ -15,8 +15,6 @@ type sharedProgress struct {
 	logProgress replica.Progress
 	changed     bool  // logProgress has changed since the last call of CopyLogProgress
 	sealedBytes int64 // a copy of history.sealedBytes
-	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
-	writingSince time.Duration
 	// hasUnsealedRecords is set while accepted records are not in a sealed round yet. It is set without mu, and cleared
 	// under it.
 	hasUnsealedRecords atomic.Bool
@@ -32,8 +30,7 @@ func (s *Shard) HasQueuedStaleHeartbeat() bool {
 }
 
 // CopyLogProgress copies the log's progress to p if the progress has changed since the last call. It reuses p.Peers.
-// The result stalled is the time at which this node's oldest unfinished write began, or 0 if there is none.
-func (s *Shard) CopyLogProgress(p *replica.Progress) (changed bool, stalled time.Duration) {
+func (s *Shard) CopyLogProgress(p *replica.Progress) (changed bool) {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -43,7 +40,7 @@ func (s *Shard) CopyLogProgress(p *replica.Progress) (changed bool, stalled time
 		p.Peers = peers
 		g.changed = false
 	}
-	return changed, g.writingSince
+	return changed
 }
 
 // LogBytesAndLatency returns the total size of the rounds that have entered the log since the shard was opened. It also
@@ -85,17 +82,13 @@ func (r *replication) exposeProgress() {
 		q := &p.Peers[i]
 		q.LagBytes = r.history.logBytesAfter(q.Flushed)
 	}
-	writingSince := time.Duration(0)
-	if f := &r.shard.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
-		writingSince = r.shard.journal.WritingSince()
-	}
-	// The statistics follow the journal, because a write can begin after its round is sealed, or outlast its truncation.
-	r.shard.publishTimer.stats.Flushing.Store(int64(r.shard.journal.WritingSince()))
+	// The timer follows the journal, because a write can begin after its round is sealed, or outlast its truncation.
+	r.shard.publishTimer.writing = r.shard.journal.WritingSince() != 0
 	gathered, _ := r.shard.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.writingSince, g.sealedBytes = writingSince, r.history.sealedBytes
+	g.sealedBytes = r.history.sealedBytes
 	g.hasUnsealedRecords.Store(gathered > 0)
 	if sameProgress(p, &g.logProgress) {
 		return

@@ -103,15 +103,12 @@ type Shard struct {
 	heldRecords            heldRecords
 	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
 	// volume is shared with the other shards on the same device.
-	volume *volume
-	// standaloneFlushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a
-	// standalone broker sets it; a cluster node uses sharedProgress.writingSince instead.
-	standaloneFlushingSince atomic.Int64
-	failure                 atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
-	stats                   shardStats
-	deviceRef               runloop.DeviceRef
-	journalLag              journalLag
-	pulse                   loopwatch.Pulse // counts the loop's progress, to detect a stall
+	volume     *volume
+	failure    atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
+	stats      shardStats
+	deviceRef  runloop.DeviceRef
+	journalLag journalLag
+	pulse      loopwatch.Pulse // counts the loop's progress, to detect a stall
 
 	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
@@ -183,6 +180,7 @@ func New(id int, cfg *Config) *Shard {
 		queueUsage:      newQueueUsage(id, cfg.Memory, cfg.TopicName),
 		partitionMemory: partitionMemory{cfg.PartitionAccount, cfg.TopicName},
 	}
+	s.publishTimer.stats.OldestWrite.Reset(cfg.Now)
 	s.flushPolicy = flushPolicy{shard: id, slowDisk: &cfg.slowDiskDetector, contention: &cfg.contention}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
 	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)
@@ -245,6 +243,7 @@ func (s *Shard) openDevice() error {
 	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
+	s.journal.ReportWritesTo(&s.publishTimer.stats.OldestWrite)
 	s.journal.OnFlushed(s.onRoundFlushed)
 	return nil
 }

@@ -45,13 +45,17 @@ func (s *Shard) Stats() port.ShardStats {
 	return st
 }
 
-// DiskHealth returns two signs of trouble. On a standalone broker, flushing is how long the oldest unfinished write has
-// taken so far. In a cluster, noRoom is set if publishes are refused because no majority has free disk space.
-func (s *Shard) DiskHealth() (flushing time.Duration, noRoom bool) {
-	if since := time.Duration(s.standaloneFlushingSince.Load()); since != 0 {
-		flushing = s.cfg.Now() - since
+// MajorityFull reports whether publishes are refused because no majority of the nodes has free disk space.
+func (s *Shard) MajorityFull() bool {
+	return s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil
+}
+
+// PollWrites returns the age of the oldest unfinished journal write of any shard; see stat.OldestWrite.Poll.
+func (set Set) PollWrites(interval time.Duration) (oldest time.Duration) {
+	for _, s := range set {
+		oldest = max(oldest, s.publishTimer.stats.OldestWrite.Poll(interval))
 	}
-	return flushing, s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil
+	return oldest
 }
 
 // CommittedRoundCount returns how many rounds a log has committed since it was opened, including those of a catch-up.

@@ -66,6 +66,7 @@ type publishTimer struct {
 	// recentSeals has the times at which the latest rounds were sealed, oldest first.
 	recentSeals       [backlogRounds]time.Duration
 	lastFlushDuration time.Duration
+	writing           bool // a round that is sealed now queues behind another
 }
 
 // durablePublishes are publishes of one round that reached their requested durability at durableAt.
@@ -78,7 +79,6 @@ type durablePublishes struct {
 }
 
 func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publishTimer {
-	stats.Flushing.Store(0) // an earlier engine's write may have failed
 	return publishTimer{now: now, stats: stats}
 }
 
@@ -106,7 +106,7 @@ func (t *publishTimer) onAppended(r *roundTimes, topic uint16, readAt time.Durat
 // onSealed records that the gathering round was submitted to the disk, and returns its updated times.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
 	r.sealedAt, r.publishCount = t.now(), r.waitingCount()
-	r.sampled = t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
+	r.sampled, t.writing = !t.writing, true
 	r.workAtSeal = t.stats.Activity.Mark()
 	t.countBacklogged(r.awaitingFlush.groups)
 	t.countBacklogged(r.awaitingCommit.groups)
@@ -131,7 +131,7 @@ func (t *publishTimer) countBacklogged(groups []publishGroup) {
 func (t *publishTimer) onFlushed(r *roundTimes) {
 	now := t.now()
 	r.flushDuration = now - r.sealedAt
-	t.stats.Flushing.Store(0)
+	t.writing = false
 	t.stats.Flush.Add(r.flushDuration, 1)
 	t.stats.Stages[stat.StageFlush].Add(r.flushDuration, r.publishCount)
 	t.noteWorkMet(r)

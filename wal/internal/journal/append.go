@@ -361,6 +361,7 @@ func (r *Round) onWriteDone(op *ring.Op) {
 	for j.unflushed.Len() > 0 && (*j.unflushed.Front()).writeDone {
 		first := j.unflushed.Take()
 		j.unflushedBytes -= first.paddedBytes
+		j.oldestWrite.Set(j.WritingSince())
 		j.reportFlushed(first)
 	}
 	j.submitIfDeviceFree()

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -49,6 +50,9 @@ func (j *Journal) writesMayBlock() bool { return j.maxBacklogBytes == 0 }
 
 // SetClock sets the clock of Round.Submitted and WritingSince.
 func (j *Journal) SetClock(now func() time.Duration) { j.now = now }
+
+// ReportWritesTo makes the journal keep w equal to WritingSince, for other goroutines to read.
+func (j *Journal) ReportWritesTo(w *stat.OldestWrite) { j.oldestWrite = w }
 
 // Submitted returns when a flushed round was submitted to the device, and the total size of the rounds that were
 // submitted at that time.
@@ -128,6 +132,9 @@ func (j *Journal) submitQueuedWrites() {
 	now := time.Duration(0)
 	if j.now != nil {
 		now = j.now()
+	}
+	if first == 0 {
+		j.oldestWrite.Set(now) // before the device is called, because it may block
 	}
 	for i := first; i < j.submittedRounds(); i++ {
 		r := *j.unflushed.At(i)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -176,10 +177,11 @@ type Journal struct {
 	unflushedBytes        int
 	unsubmittedRounds     int
 	queuedWriteFirstRound *Round
-	// See Couple, SetBacklog and SetClock.
+	// See Couple, SetBacklog, SetClock and ReportWritesTo.
 	holdingWrites   bool
 	maxBacklogBytes int64
 	now             func() time.Duration
+	oldestWrite     *stat.OldestWrite
 	// roundFailed is set once a round could not be made durable. No later round is reported durable.
 	roundFailed bool
 	err         error

@@ -30,7 +30,7 @@ func (s *source) latencyCounters() diagnosis.LatencyCounters {
 		Backlogged: totals.Backlogged, Writes: []int64{}, CPU: s.diagnostics.cpu.Read(), Followers: s.followerCounters(),
 	}
 	for _, shard := range s.diagnostics.latency.Shards() {
-		c.Writes = append(c.Writes, shard.Flushing.Load())
+		c.Writes = append(c.Writes, shard.OldestWrite.ID())
 		stalls := shard.DiskStalls.Load()
 		c.DiskStalls = append(c.DiskStalls, diagnosis.DiskStallCounters{
 			Count: stalls.Count, TotalUs: stalls.Total.Microseconds(), CurrentUs: stalls.Current.Microseconds(),

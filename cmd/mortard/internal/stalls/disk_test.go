@@ -24,7 +24,8 @@ func newSampledDisk() *sampledDisk {
 	d := &sampledDisk{now: time.Unix(1, 0)}
 	d.sampler = DiskSampler{Latency: stat.NewLatency(0), Log: slog.New(slog.NewTextHandler(&d.log, nil))}
 	d.shard = d.sampler.Latency.Shard(1)
-	d.sampler.start(d.now)
+	d.shard.OldestWrite.Reset(d.clock)
+	d.sampler.periodBeganAt = d.now
 	d.nextSample = d.now.Add(sampleEvery)
 	return d
 }
@@ -39,14 +40,15 @@ func (d *sampledDisk) run(length time.Duration) {
 	}
 }
 
+func (d *sampledDisk) clock() time.Duration       { return time.Duration(d.now.UnixNano()) }
 func (d *sampledDisk) pause(length time.Duration) { d.now = d.now.Add(length) }
-func (d *sampledDisk) beginWrite()                { d.shard.Flushing.Store(d.now.UnixNano()) }
+func (d *sampledDisk) beginWrite()                { d.shard.OldestWrite.Set(d.clock()) }
 
 func (d *sampledDisk) write(count int, each time.Duration) {
 	for range count {
 		d.beginWrite()
 		d.run(each)
-		d.shard.Flushing.Store(0)
+		d.shard.OldestWrite.Set(0)
 		d.shard.Flush.Add(each, 1)
 	}
 }
@@ -58,16 +60,16 @@ func TestDiskSampler_MeasuresOneSlowWriteAmongHundreds(t *testing.T) {
 		d.write(850, ms)
 	}
 	want := stat.DiskStalls{Count: 120, Total: 18 * time.Second, RecentShare: 0.15}
-	if got := d.shard.DiskStalls.Load(); got != want {
+	if got := *d.shard.DiskStalls.Load(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := d.sampler.Latency.Shard(0).DiskStalls.Load(); got != (stat.DiskStalls{}) {
+	if got := *d.sampler.Latency.Shard(0).DiskStalls.Load(); got != (stat.DiskStalls{}) {
 		t.Errorf("the other shard has %+v", got)
 	}
 
 	d.write(120_000, ms)
 	want.RecentShare = 0
-	if got := d.shard.DiskStalls.Load(); got != want {
+	if got := *d.shard.DiskStalls.Load(); got != want {
 		t.Errorf("after the recovery: got %+v, want %+v", got, want)
 	}
 	const record = "event=journal.stalling shard=1 stalled=1.5s period=10s longest=150ms\n"
@@ -82,12 +84,12 @@ func TestDiskSampler_CountsAWriteInProgressButNoPause(t *testing.T) {
 	d.run(15 * time.Second)
 	d.pause(time.Hour)
 	d.run(15 * time.Second)
-	hung := d.shard.DiskStalls.Load()
+	hung := *d.shard.DiskStalls.Load()
 	if hung.Count != 1 || hung.Current.Round(time.Second) != 30*time.Second || hung.Total != hung.Current {
 		t.Errorf("during the write: %+v", hung)
 	}
 	d.write(100, ms)
-	if got := d.shard.DiskStalls.Load(); got.Count != 1 || got.Current != 0 || got.Total != hung.Total {
+	if got := *d.shard.DiskStalls.Load(); got.Count != 1 || got.Current != 0 || got.Total != hung.Total {
 		t.Errorf("after the write: %+v", got)
 	}
 }
@@ -102,12 +104,21 @@ func TestDiskSampler_FindsNoStallWhereThereIsNone(t *testing.T) {
 			d.pause(3 * time.Second)
 			d.run(20 * ms)
 		},
+		"a pause that ends just before an idle sample": func(d *sampledDisk) {
+			for d.nextSample.Sub(d.now) < idleSampleEvery {
+				d.run(ms)
+			}
+			d.beginWrite()
+			d.pause(idleSampleEvery - ms)
+			d.run(5 * ms)
+			d.shard.OldestWrite.Set(0)
+		},
 	} {
 		d := newSampledDisk()
 		for range 1000 {
 			step(d)
 		}
-		if got := d.shard.DiskStalls.Load(); got != (stat.DiskStalls{}) || d.log.Len() > 0 {
+		if got := *d.shard.DiskStalls.Load(); got != (stat.DiskStalls{}) || d.log.Len() > 0 {
 			t.Errorf("%s: got %+v, and the log %q", name, got, &d.log)
 		}
 	}

@@ -17,7 +17,7 @@ const (
 	// logEvery is the least time between two log records of a kind, and traceEvery between two saved traces.
 	logEvery   = 10 * time.Second
 	traceEvery = time.Minute
-	// A write that is in progress at two checks, checkEvery apart, has stalled.
+	// checkEvery is the time between two checks for a hung write, and the age from which a write counts as one.
 	checkEvery = time.Second
 )
 
@@ -34,14 +34,7 @@ type Watcher struct {
 	// counted is the number of slow commits at the last log record.
 	counted uint64
 	// cpu has the last two readings of CPU, the older one first.
-	cpu    [2]cpuReading
-	writes map[int]write // by shard
-}
-
-// write is a value of stat.ShardLatency.Flushing, and the number of checks that have seen it.
-type write struct {
-	id     int64
-	checks int
+	cpu [2]cpuReading
 }
 
 type cpuReading struct {
@@ -54,7 +47,7 @@ func (w *Watcher) readCPU() cpuReading { return cpuReading{w.CPU(), time.Now()} 
 // Run watches until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
 	first := w.readCPU()
-	w.cpu, w.writes = [2]cpuReading{first, first}, map[int]write{}
+	w.cpu = [2]cpuReading{first, first}
 	readCPU := time.Tick(logEvery)
 	var check <-chan time.Time
 	if w.SaveTrace != nil {
@@ -77,13 +70,9 @@ func (w *Watcher) Run(ctx context.Context) {
 
 // checkWrites traces each stalled write once. A write that hangs never becomes a slow commit.
 func (w *Watcher) checkWrites() {
-	for i, s := range w.Latency.Shards() {
-		current := write{id: s.Flushing.Load(), checks: 1}
-		if last := w.writes[i]; current.id != 0 && current.id == last.id {
-			current.checks += last.checks
-		}
-		w.writes[i] = current
-		if current.checks == 2 {
+	for _, s := range w.Latency.Shards() {
+		// The range is wide enough for a late check, and too short for a second trace.
+		if age := s.OldestWrite.Age(); age >= checkEvery && age < traceEvery/2 {
 			w.trace()
 		}
 	}

@@ -91,10 +91,12 @@ func TestWatcher_NamesTheWorkThatASlowFlushMet(t *testing.T) {
 
 func TestWatcher_TracesAHungWriteOnce(t *testing.T) {
 	_, traced := watch(t, func(s *stat.ShardLatency) {
+		began := time.Now()
+		s.OldestWrite.Reset(func() time.Duration { return time.Since(began) })
 		time.Sleep(4500 * time.Millisecond)
-		for write := range int64(5) {
+		for range 5 {
 			time.Sleep(time.Second)
-			s.Flushing.Store(write + 1)
+			s.OldestWrite.Set(time.Since(began))
 		}
 		time.Sleep(5 * time.Minute)
 	})
