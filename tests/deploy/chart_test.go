@@ -120,7 +120,9 @@ func checkConfigurations(t *testing.T, o objects) {
 	file = write("hook.json", config.Replace(field(hook, "mortarmq.dev/config").(string)))
 	mustRun(t, exec.Command(site.Mortard(), "--config", file, "--check-config"))
 	cli := site.Program(t, "mortarmq")
-	mustRun(t, exec.Command(cli, "auth", "check", write("users", field(hook, "mortarmq.dev/users"))))
+	if o["Secret/mortarmq-check-values"] != nil {
+		mustRun(t, exec.Command(cli, "auth", "check", write("users", o.secret(t, "mortarmq-check-values", "users"))))
+	}
 	mustRun(t, exec.Command(cli, "apply", "--check", write("topics", field(hook, "mortarmq.dev/topics"))))
 }
 
@@ -130,6 +132,7 @@ func TestInteropChart_LintsAndRendersValidConfigurations(t *testing.T) {
 	for name, values := range map[string]string{
 		"default":    "{}",
 		"example":    string(example),
+		"empty keys": "{users: null, config: null, topics: null, podLabels: null, podAnnotations: null}",
 		"standalone": "{standalone: true, externalKafka: {hosts: [mq.example]}}",
 		"plain":      "{tls: {enabled: false}, listeners: {kafka: false, websocket: false, rocketmq: false}}",
 		"options": `{shards: 2, ioUring: {enabled: true}, backup: {enabled: true},
@@ -165,11 +168,17 @@ func TestInteropChart_WrongValuesNameTheirKey(t *testing.T) {
 		"topics: {orders: {partitions: 0}}":   "topics/orders/partitions",
 		"backup: {directory: ../up}":          "backup/directory",
 		"externalKafka: {hosts: [a.example]}": "externalKafka.hosts",
+		"antiAffinity: null":                  "antiAffinity",
+		"upgrade: null":                       "upgrade",
+		"config: {tls_optional: maybe}":       "config/tls_optional",
+		"users: {shop: {scram: []}}":          "users/shop/scram",
+		"resources: {limits: {memory: 512m}}": "resources/limits/memory",
 		"restore: {from: old}":                "backup.enabled",
 
-		"{restore: {from: first}, backup: {enabled: true}}": "backup.directory",
-		"tls: {existingSecret: a, issuer: {name: b}}":       "tls.issuer",
-		"{auth: {existingSecret: a}, users: {shop: {}}}":    "auth.existingSecret",
+		"{restore: {from: first}, backup: {enabled: true}}":       "backup.directory",
+		"{ioUring: {enabled: true}, config: {io_backend: pread}}": "config.io_backend",
+		"tls: {existingSecret: a, issuer: {name: b}}":             "tls.issuer",
+		"{auth: {existingSecret: a}, users: {shop: {}}}":          "auth.existingSecret",
 	} {
 		if _, stderr, code := helm(t, values, "template", "mortarmq"); code == 0 || !strings.Contains(stderr, key) {
 			t.Errorf("%s: exit code %d, want an error with %q: %s", values, code, key, stderr)

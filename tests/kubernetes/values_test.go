@@ -78,6 +78,8 @@ func TestSoakChart_RefusesWrongValuesAndRunsStandalone(t *testing.T) {
 	const values = "standalone=true,image=" + currentImage
 	for wrong, want := range map[string]string{
 		"config.lease_msec=5":         "lease_msec",
+		"config.foo_file=x":           "foo_file",
+		"users.shop.scram={nonsense}": "scram",
 		"config.event_loops=999":      "event_loops",
 		"topics.orders.retention=abc": "topics.orders: --retention",
 	} {

@@ -57,8 +57,8 @@
   {{- end }}
   {{- $config = merge $config (dict "peers" $peers "listen_peer" "127.0.0.1:7189") }}
 {{- end }}
-{{- range $key, $value := omit .Values.config "tls_optional" }}
-  {{- if not (hasSuffix "_file" $key) }}
+{{- range $key, $value := .Values.config }}
+  {{- if not (has $key (list "tls_optional" "home_token_file" "tls_forward_cert_file" "tls_forward_key_file")) }}
     {{- $_ := set $config $key $value }}
   {{- end }}
 {{- end }}
@@ -69,7 +69,7 @@
 {{- define "mortarmq.users" -}}
 {{- $all := list "*" }}
 {{- $users := dict "admin" (dict "admin" $all "publish" $all "consume" $all) "prometheus" (dict "monitor" true) }}
-{{- range $name, $user := merge $users (deepCopy .Values.users) }}
+{{- range $name, $user := merge $users (deepCopy (.Values.users | default dict)) }}
   {{- $_ := set $user "name" $name }}
 {{- end }}
 {{- toJson $users }}

@@ -55,6 +55,19 @@ topologySpreadConstraints:
 {{- .Values.resources | default (dict "requests" (dict "cpu" $cpu "memory" $memory) "limits" (dict "memory" $memory)) | toJson }}
 {{- end }}
 
+{{- define "mortarmq.storageSize" -}}
+{{ .Values.storage.size | default (.Values.standalone | ternary "10Gi" "100Gi") }}
+{{- end }}
+
+{{- /* The values that an upgrade cannot change, as annotations. */}}
+{{- define "mortarmq.layout" -}}
+mortarmq.dev/shards: {{ int .Values.shards | quote }}
+mortarmq.dev/standalone: {{ quote .Values.standalone }}
+mortarmq.dev/storage.name: {{ quote .Values.storage.name }}
+mortarmq.dev/storage.size: {{ include "mortarmq.storageSize" . | quote }}
+mortarmq.dev/storage.className: {{ quote .Values.storage.className }}
+{{- end }}
+
 {{- /* The spec of a broker's claim. */}}
 {{- define "mortarmq.dataClaim" -}}
 accessModes: ["ReadWriteOnce"]
@@ -63,7 +76,7 @@ storageClassName: {{ quote . }}
 {{- end }}
 resources:
   requests:
-    storage: {{ .Values.storage.size | default (.Values.standalone | ternary "10Gi" "100Gi") | quote }}
+    storage: {{ include "mortarmq.storageSize" . | quote }}
 {{- end }}
 
 {{- /* The variables with which mortarmq reaches the brokers as admin, given the volume of "mortarmq.clientVolume". */}}

@@ -1,4 +1,4 @@
-{{- /* Refuses values that the schema cannot judge: those that contradict each other, or what is installed. */}}
+{{- /* Refuses values that the schema cannot judge: those that contradict each other, or name a missing Secret. */}}
 {{- $v := .Values }}
 {{- $name := include "mortarmq.name" . }}
 {{- $nodes := include "mortarmq.nodes" . | int }}
@@ -22,30 +22,16 @@
   {{- fail "backup.directory is the same as restore.from: name a new directory for the restored cluster's backups" }}
 {{- end }}
 
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  {{- $storage := (first .spec.volumeClaimTemplates).metadata.name }}
-  {{- if $v.restore.from }}
-    {{- if eq $storage $v.storage.name }}
-      {{- fail (printf "storage.name is %q, which has the brokers' data: a restore needs a new name" $storage) }}
-    {{- end }}
-  {{- else }}
-    {{- $installed := .metadata.annotations | default dict }}
-    {{- range $key, $value := dict "shards" (int $v.shards) "standalone" $v.standalone "storage.name" $v.storage.name }}
-      {{- $was := get $installed (print "mortarmq.dev/" $key) }}
-      {{- if and $was (ne $was (toString $value)) }}
-        {{- fail (printf "%s is %v, but was %s: only a restore changes it; see docs/reference/helm.md#restore" $key $value $was) }}
-      {{- end }}
-    {{- end }}
-  {{- end }}
+{{- if and $v.ioUring.enabled (ne (dig "io_backend" "uring" ($v.config | default dict)) "uring") }}
+  {{- fail "ioUring.enabled and config.io_backend exclude each other" }}
 {{- end }}
 
-{{- /* Brokers on the empty volumes of a failed restore would form an empty cluster. */}}
-{{- if not $v.restore.from }}
-  {{- range $i := until $nodes }}
-    {{- with lookup "batch/v1" "Job" $.Release.Namespace (printf "%s-restore-%s-%d" $name $v.storage.name $i) }}
-      {{- if not .status.succeeded }}
-        {{- fail (printf "restore.from is empty, but the Job %s has not succeeded: wait for it, or return to the old storage.name" .metadata.name) }}
-      {{- end }}
+{{- /* An install can wait for its Secrets, but an upgrade would replace a working pod with one that cannot start. */}}
+{{- if and $v.upgrade.check (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
+  {{- range $key, $secret := dict "tls.existingSecret" $v.tls.existingSecret "auth.existingSecret" $v.auth.existingSecret
+    "auth.existingPeerSecret" $v.auth.existingPeerSecret }}
+    {{- if and $secret (not (lookup "v1" "Secret" $.Release.Namespace $secret)) }}
+      {{- fail (printf "%s is %q, which does not exist: create it first, or set upgrade.check=false" $key $secret) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -1,20 +1,36 @@
 {{- /*
 The image's own programs judge the settings, users and topics before anything changes. No ConfigMap has them yet, so they
-travel as the pod's annotations. The users have digests of no token.
+travel as the pod's annotations. The users travel in a Secret, with the digest of no token in place of a generated one.
 */}}
+{{- $name := print (include "mortarmq.name" .) "-check-values" }}
 {{- $users := list }}
-{{- range $name, $user := include "mortarmq.users" . | fromJson }}
-  {{- $users = append $users (set (omit $user "scram") "token_digests" (list (sha256sum (randAlphaNum 48)))) }}
+{{- range $user := include "mortarmq.users" . | fromJson }}
+  {{- if include "mortarmq.needsToken" $user }}
+    {{- $_ := set $user "token_digests" (list (sha256sum (randAlphaNum 48))) }}
+  {{- end }}
+  {{- $users = append $users $user }}
 {{- end }}
-{{- $commands := dict "config" (list "mortard" "--config" "/values/config" "--check-config")
-  "users" (list "mortarmq" "auth" "check" "/values/users") }}
+{{- $commands := dict "config" (list "mortard" "--config" "/values/config" "--check-config") }}
 {{- if .Values.topics }}
   {{- $_ := set $commands "topics" (list "mortarmq" "apply" "--check" "/values/topics") }}
 {{- end }}
+{{- if .Values.users }}
+  {{- $_ := set $commands "users" (list "mortarmq" "auth" "check" "/values/users") }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  annotations:
+    {{- include "mortarmq.hook" "pre-install,pre-upgrade" | nindent 4 }}
+    helm.sh/hook-weight: "-1"
+data:
+  users: {{ dict "users" $users | toJson | b64enc | quote }}
+{{- end }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "mortarmq.name" . }}-check-values
+  name: {{ $name }}
   labels:
     {{- include "mortarmq.labels" . | nindent 4 }}
   annotations:
@@ -25,14 +41,13 @@ spec:
     metadata:
       annotations:
         mortarmq.dev/config: {{ include "mortarmq.configToCheck" . | toJson }}
-        mortarmq.dev/users: {{ dict "users" $users | toJson | toJson }}
         mortarmq.dev/topics: {{ dict "topics" .Values.topics | toJson | toJson }}
     spec:
       {{- include "mortarmq.pod" . | nindent 6 }}
       restartPolicy: Never
       containers:
-        {{- range $name, $command := $commands }}
-        - name: {{ $name }}
+        {{- range $part, $command := $commands }}
+        - name: {{ $part }}
           {{- include "mortarmq.container" $ | nindent 10 }}
           command: {{ toJson $command }}
           resources:
@@ -42,10 +57,16 @@ spec:
         {{- end }}
       volumes:
         - name: values
-          downwardAPI:
-            items:
-              {{- range $name, $_ := $commands }}
-              - path: {{ $name }}
-                fieldRef:
-                  fieldPath: metadata.annotations['mortarmq.dev/{{ $name }}']
+          projected:
+            sources:
+              - downwardAPI:
+                  items:
+                    {{- range list "config" "topics" }}
+                    - path: {{ . }}
+                      fieldRef:
+                        fieldPath: metadata.annotations['mortarmq.dev/{{ . }}']
+                    {{- end }}
+              {{- if .Values.users }}
+              - secret:
+                  name: {{ $name }}
               {{- end }}

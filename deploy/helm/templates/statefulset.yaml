@@ -9,9 +9,7 @@ metadata:
   labels:
     {{- include "mortarmq.labels" . | nindent 4 }}
   annotations:
-    mortarmq.dev/shards: {{ int $v.shards | quote }}
-    mortarmq.dev/standalone: {{ quote $v.standalone }}
-    mortarmq.dev/storage.name: {{ quote $v.storage.name }}
+    {{- include "mortarmq.layout" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ include "mortarmq.nodes" . }}
@@ -28,9 +26,9 @@ spec:
       {{- include "mortarmq.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge (include "mortarmq.labels" . | fromYaml) $v.podLabels | toJson }}
+      labels: {{ merge (include "mortarmq.labels" . | fromYaml) ($v.podLabels | default dict) | toJson }}
       # Settings are read at the start, so a change replaces the pods. Users and certificates are reloaded.
-      annotations: {{ merge (dict "mortarmq.dev/config" (include "mortarmq.config" . | sha256sum)) $v.podAnnotations | toJson }}
+      annotations: {{ merge (dict "mortarmq.dev/config" (include "mortarmq.config" . | sha256sum)) ($v.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "mortarmq.pod" . | nindent 6 }}
       {{- include "mortarmq.spread" (list . $name) | nindent 6 }}
