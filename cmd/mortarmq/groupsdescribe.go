@@ -146,7 +146,7 @@ func stallOf(ctx context.Context, inv *invocation.Invocation, g *admin.Group) *m
 		return nil
 	}
 	s := &messages.Stall{Stall: *g.Stall}
-	if s.Reason != stat.StallStuckKey {
+	if s.Reason != stat.CauseStuckKey.Stall {
 		return s
 	}
 	ctx, cancel := context.WithTimeout(ctx, inv.Timeout/3)

@@ -74,7 +74,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 			lag += p.Lag
 		}
 	}
-	var queueStalls []*stat.Stall
+	why := g.Stall()
 	for _, queue := range s.Groups {
 		if queue.Type != stat.TypeShare {
 			continue
@@ -85,7 +85,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 				Lag: int64(p.Lag), TimeLag: timeLag{p.LagMs}, Type: queue.Type, LagMs: p.LagMs,
 			})
 		}
-		lag, queueStalls = lag+totalLag(&queue), append(queueStalls, queue.Stall)
+		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
 	}
 	total := fmt.Sprint(lag)
 	if len(unreachable) > 0 {
@@ -98,7 +98,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 		longest = stat.LongerLag(longest, rows[i].LagMs)
 	}
 	summary += timeLag{longest}.summaryLine()
-	if why := g.Stall(queueStalls); why != nil {
+	if why != nil {
 		summary += (&messages.Stall{Stall: *why}).Lines()
 	}
 	if err := printOverview(inv, summary); err != nil {

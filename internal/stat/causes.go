@@ -20,12 +20,18 @@ type Cause struct {
 	Detail, Remedy string
 }
 
-// Causes has every cause, in the order of the declarations below.
-var Causes []*Cause
+// Causes has every cause and StallReasons each of their stall names, in the order of the declarations below.
+var (
+	Causes       []*Cause
+	StallReasons []StallReason
+)
 
 func newCause(stall StallReason, wait waits.Kind, detail, remedy string) *Cause {
 	c := &Cause{stall, wait, detail, remedy}
 	Causes = append(Causes, c)
+	if stall != "" && !slices.Contains(StallReasons, stall) {
+		StallReasons = append(StallReasons, stall)
+	}
 	return c
 }
 
@@ -33,41 +39,41 @@ const limitRemedy = "Raise the limit with 'mortarmq groups update', unless the w
 
 // The causes. A group whose partitions have several reports the first.
 var (
-	CausePaused      = newCause(StallPaused, waits.Paused, "the group is paused", "Run 'mortarmq groups resume'.")
-	CauseUnconfirmed = newCause(StallUnconfirmed, waits.Unconfirmed,
+	CausePaused      = newCause("paused", "paused", "the group is paused", "Run 'mortarmq groups resume'.")
+	CauseUnconfirmed = newCause("unconfirmed", "unconfirmed",
 		"the spread topic's settings are not confirmed yet", "Check that the controller is running.")
-	CauseReadOnly = newCause(StallReadOnly, waits.Frozen, "the broker is read-only or fenced",
+	CauseReadOnly = newCause("read_only", "frozen", "the broker is read-only or fenced",
 		"Check 'mortarmq cluster status' and the broker's log.")
-	CauseNoMembers = newCause(StallNoMembers, waits.NoMembers, "no consumer is connected",
+	CauseNoMembers = newCause("no_members", "no_members", "no consumer is connected",
 		"Start a consumer, or delete the group if nobody needs it.")
-	CauseUnreadable = newCause(StallUnreadable, waits.Unreadable, "a partition cannot be read",
+	CauseUnreadable = newCause("unreadable", "unreadable", "a partition cannot be read",
 		"The broker's log names the files.")
-	CauseStuckKey = newCause(StallStuckKey, waits.Order, "a key is stuck on an unfinished message",
+	CauseStuckKey = newCause("stuck_key", "order", "a key is stuck on an unfinished message",
 		"Fix the handler and retry that message now, or dead-letter it. 'mortarmq groups describe' names it.")
-	CauseDeadLetters = newCause(StallDeadLetters, waits.DeadLetters,
+	CauseDeadLetters = newCause("dead_letters", "dead_letters",
 		"failed messages cannot be written to the dead-letter topic", "Check the free disk space and the broker's log.")
-	CauseOpenLimit = newCause(StallOpenLimit, waits.OpenLimit, "too many messages are unacknowledged or await a retry",
+	CauseOpenLimit = newCause("open_limit", "open_limit", "too many messages are unacknowledged or await a retry",
 		"Fix the handler and retry the waiting messages now, or shorten the retry delays.")
-	CauseRebalancing = newCause(StallRebalancing, waits.Rebalancing, "work is moving between members",
+	CauseRebalancing = newCause("rebalancing", waits.Rebalancing, "work is moving between members",
 		"Look for a member that hangs or keeps restarting.")
-	CauseConnection = newCause(StallConnection, waits.Connection, "a consumer's connection takes no more",
+	CauseConnection = newCause("connection", waits.Connection, "a consumer's connection takes no more",
 		"Check that the consumer reads, and check its token, its quota, its bandwidth and the broker's memory.")
-	CauseConsumers = newCause(StallNoCredit, waits.Consumers, "the consumers are busy, or do not ask for more",
+	CauseConsumers = newCause("no_credit", waits.Consumers, "the consumers are busy, or do not ask for more",
 		"Look for a consumer that has stopped, hangs or is slow. "+
 			"Otherwise raise the concurrency or credit, or add consumers and, if they would be spares, partitions.")
-	CauseTransaction = newCause(StallTransaction, waits.OpenTransaction, "a Kafka transaction is open",
+	CauseTransaction = newCause("open_transaction", waits.OpenTransaction, "a Kafka transaction is open",
 		"Make its producer commit or abort it, or wait for its timeout. Kafka consumers wait only with read_committed.")
-	CauseDelayed = newCause(StallDelayed, waits.Delayed, "delayed messages hold back later ones",
+	CauseDelayed = newCause("delayed", "delayed", "delayed messages hold back later ones",
 		"Give delayed messages a topic of their own.")
-	CauseRetries = newCause(StallRetries, waits.Order, "failed messages await their next attempt",
+	CauseRetries = newCause("retries", "order", "failed messages await their next attempt",
 		"List the retries to see their errors. Once the handler is fixed, retry them now.")
-	CauseOrder = newCause(StallInFlight, waits.Order, "an earlier message of the same key or partition is unfinished",
+	CauseOrder = newCause("in_flight", "order", "an earlier message of the same key or partition is unfinished",
 		"Look for a handler that hangs or is slow, or use more keys or partitions.")
-	CauseUnacknowledged = newCause(StallInFlight, waits.Unacknowledged,
+	CauseUnacknowledged = newCause("in_flight", "unacknowledged",
 		"the consumers have not acknowledged what they hold",
 		"That is normal for long jobs. Otherwise look for a handler that hangs or is slow, or raise the concurrency.")
-	CauseMaxInFlight = newCause("", waits.MaxInFlight, "the group is at its --max-in-flight", limitRemedy)
-	CauseMaxRate     = newCause("", waits.MaxRate, "the group is at its --max-rate", limitRemedy)
+	CauseMaxInFlight = newCause("", "max_in_flight", "the group is at its --max-in-flight", limitRemedy)
+	CauseMaxRate     = newCause("", "max_rate", "the group is at its --max-rate", limitRemedy)
 	CauseBacklog     = newCause("", waits.Backlog, "the broker is still reading and sending a backlog",
 		"If the lag does not fall, check the disk with iostat -x 1, and take a profile.")
 )

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/doctest"
-	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
 func TestReferenceCauses(t *testing.T) {
@@ -37,7 +36,7 @@ func TestFindCause_NeedsBothNamesOnlyWhereCausesShareOne(t *testing.T) {
 			t.Errorf("got %+v for %+v", got, c)
 		}
 	}
-	if FindCause("", waits.Order) != CauseOrder || FindCause(StallInFlight, "") != CauseUnacknowledged {
+	if FindCause("", "order") != CauseOrder || FindCause("in_flight", "") != CauseUnacknowledged {
 		t.Error("a name from an earlier release does not give the general cause")
 	}
 	if c := FindCause("novel", ""); c != nil {
@@ -46,7 +45,7 @@ func TestFindCause_NeedsBothNamesOnlyWhereCausesShareOne(t *testing.T) {
 }
 
 func TestStall_ABlockedPartitionComesBeforeALateOne(t *testing.T) {
-	late, blocked := Stall{Reason: StallNoCredit, Late: true, Messages: 5}, Stall{Reason: StallInFlight, Messages: 1}
+	late, blocked := Stall{Reason: "no_credit", Late: true, Messages: 5}, Stall{Reason: "in_flight", Messages: 1}
 	for _, pair := range [][2]Stall{{late, blocked}, {blocked, late}} {
 		pair[0].Add(pair[1])
 		if pair[0] != blocked {

@@ -50,6 +50,7 @@ type KafkaMember struct {
 type KafkaTopic struct {
 	Topic      string           `json:"topic"`
 	Partitions []KafkaPartition `json:"partitions"`
+	QueueStall *Stall           `json:"stall,omitempty" doc:"In a share group: the stall of the topic's work queue"`
 	// Unreachable names the replica groups whose ends are outdated or unknown. The lag is then only a lower bound.
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
 }
@@ -151,15 +152,11 @@ func MarkShareGroups(groups []Group, kafka []KafkaGroup) []Group {
 	return groups
 }
 
-// Stall is StallIn for all of the group's topics together. A share group has the stalls of its work queues.
-func (g *KafkaGroup) Stall(queueStalls []*Stall) *Stall {
-	stalls := slices.Clone(queueStalls)
-	for i := range g.Topics {
-		stalls = append(stalls, g.StallIn(&g.Topics[i]))
-	}
+// Stall is StallIn for all of the group's topics together.
+func (g *KafkaGroup) Stall() *Stall {
 	var sum Stall
-	for _, s := range stalls {
-		if s != nil {
+	for i := range g.Topics {
+		if s := cmp.Or(g.Topics[i].QueueStall, g.StallIn(&g.Topics[i])); s != nil {
 			sum.Add(*s)
 		}
 	}

@@ -7,45 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
-// StallReason says why a consumer group is not moving.
+// StallReason says why a consumer group is not moving. Causes has the values.
 type StallReason string
-
-// The reasons. Causes explains each.
-const (
-	StallPaused      StallReason = "paused"
-	StallUnconfirmed StallReason = "unconfirmed"
-	StallReadOnly    StallReason = "read_only"
-	StallNoMembers   StallReason = "no_members"
-	StallUnreadable  StallReason = "unreadable"
-	StallStuckKey    StallReason = "stuck_key"
-	StallDeadLetters StallReason = "dead_letters"
-	StallOpenLimit   StallReason = "open_limit"
-	StallRebalancing StallReason = "rebalancing"
-	StallConnection  StallReason = "connection"
-	StallNoCredit    StallReason = "no_credit"
-	StallTransaction StallReason = "open_transaction"
-	StallDelayed     StallReason = "delayed"
-	StallRetries     StallReason = "retries"
-	StallInFlight    StallReason = "in_flight"
-)
-
-// StallReasons returns every reason once, the most serious first.
-func StallReasons() (list []StallReason) {
-	for _, c := range Causes {
-		if c.Stall != "" && !slices.Contains(list, c.Stall) {
-			list = append(list, c.Stall)
-		}
-	}
-	return list
-}
-
-func (r StallReason) rank() int {
-	return slices.IndexFunc(Causes, func(c *Cause) bool { return c.Stall == r })
-}
 
 // WholeGroup reports whether the reason applies to all partitions alike.
 func (r StallReason) WholeGroup() bool {
-	return r == StallPaused || r == StallUnconfirmed || r == StallReadOnly || r == StallNoMembers
+	return r == CausePaused.Stall || r == CauseUnconfirmed.Stall || r == CauseReadOnly.Stall || r == CauseNoMembers.Stall
 }
 
 // Stall says why a group, or one of its partitions, is not moving or is late. It names a message only by its position,
@@ -64,19 +31,22 @@ type Stall struct {
 	RetryInMs  int64       `json:"retry_in_ms,omitempty" doc:"The time until that message's next attempt"`
 }
 
-// Add combines the stalls of two sets of partitions. The zero Stall stands for none. Partitions that are not
-// moving come before those that are only late.
+// Add combines the stalls of two sets of partitions. The zero Stall stands for none.
 func (s *Stall) Add(o Stall) {
 	switch {
 	case o.Reason == "":
-	case s.Reason == "" || (s.Late && !o.Late):
-		*s = o
-	case o.Late && !s.Late:
-	case s.Reason == o.Reason:
+	case s.Reason == o.Reason && s.Late == o.Late:
 		s.Messages, s.Partitions = s.Messages+o.Messages, s.Partitions+o.Partitions
-	case o.Reason.rank() < s.Reason.rank():
+	case s.Reason == "" || o.isWorseThan(s):
 		*s = o
 	}
+}
+
+func (s *Stall) isWorseThan(o *Stall) bool {
+	if s.Late != o.Late {
+		return o.Late
+	}
+	return slices.Index(StallReasons, s.Reason) < slices.Index(StallReasons, o.Reason)
 }
 
 // Explained returns a copy with Detail and Remedy, or nil for the zero Stall.

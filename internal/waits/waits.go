@@ -7,24 +7,12 @@ import "time"
 // Kind says what holds or refuses messages. The values are part of the HTTP API.
 type Kind string
 
-// These keep stored messages from a group. stat.Causes explains them.
+// These keep stored messages from a group, and are timed by rules of their own. stat.Causes has all such kinds.
 const (
 	Consumers       Kind = "consumers"
-	Unacknowledged  Kind = "unacknowledged"
-	NoMembers       Kind = "no_members"
-	Paused          Kind = "paused"
-	Unconfirmed     Kind = "unconfirmed"
-	Rebalancing     Kind = "rebalancing"
-	MaxInFlight     Kind = "max_in_flight"
-	MaxRate         Kind = "max_rate"
-	Order           Kind = "order"
-	OpenLimit       Kind = "open_limit"
-	Delayed         Kind = "delayed"
-	DeadLetters     Kind = "dead_letters"
 	Connection      Kind = "connection"
-	Unreadable      Kind = "unreadable"
-	Frozen          Kind = "frozen"
 	Backlog         Kind = "backlog"
+	Rebalancing     Kind = "rebalancing"
 	OpenTransaction Kind = "open_transaction"
 )
 

@@ -25,7 +25,7 @@ func (e *emitter) stalls(snap *Snapshot) {
 	for g, t := range stat.KafkaPositions(snap.Kafka) {
 		add(t.Topic, g.Group, g.StallIn(t))
 	}
-	for _, reason := range stat.StallReasons() {
+	for _, reason := range stat.StallReasons {
 		e.emit(groupsStalled, float64(counts[reason]), string(reason))
 	}
 }

@@ -48,7 +48,7 @@ func newScrapedSource() *scrapedSource {
 			ID: uint16(n), Name: name, State: "active", DLQ: n, Parts: []coord.PartitionStats{{LastSeq: 9, Depth: n}},
 		})
 		s.groups = append(s.groups, coord.GroupStats{
-			Name: "g", Topic: name, TopicID: uint16(n), Lag: n, Due: n, Stall: &stat.Stall{Reason: stat.StallStuckKey},
+			Name: "g", Topic: name, TopicID: uint16(n), Lag: n, Due: n, Stall: &stat.Stall{Reason: "stuck_key"},
 		})
 		s.kafka = append(s.kafka, stat.KafkaGroup{
 			Group: "k." + name, State: "stable", Members: make([]stat.KafkaMember, n),

@@ -200,7 +200,7 @@ func backlogShowsWithoutMembers(s groupSite) {
 	s.cli("root", "groups list --topic mail", 0, "mailer\tmail\t3\tempty\n")
 	s.cli("root", "groups list --topic mail --total-lag", 0, "mailer\tmail\t5\tempty\n")
 	s.cli("root", "topics describe mail --json", 0, `"lag":3,"total_lag":5`)
-	s.cli("root", "trace mail 1 2", 0, "not moving: no consumer is connected")
+	s.cli("root", "trace mail 1 2", 0, "held up: no consumer is connected")
 }
 
 func openTransactionIsNamed(s groupSite) {
@@ -213,7 +213,7 @@ func openTransactionIsNamed(s groupSite) {
 	check(s.t, k.BeginTransaction())
 	check(s.t, k.ProduceSync(ctx, &kgo.Record{Topic: "ledger", Value: []byte("v")}).FirstErr())
 	s.api.eventually("GET topics/ledger/groups/audit?node=leader", "stall.reason=open_transaction", "stall.messages=1")
-	s.cli("root", "trace ledger 0 1", 0, "not moving: a Kafka transaction is open")
+	s.cli("root", "trace ledger 0 1", 0, "held up: a Kafka transaction is open")
 }
 
 // kafkaGroupIsManaged uses a group and a topic that are named after the group's type.

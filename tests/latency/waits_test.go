@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -134,10 +135,14 @@ func TestWaits_EveryKindHasACase(t *testing.T) {
 	for _, match := range regexp.MustCompile(`Kind = "(\w+)"`).FindAllStringSubmatch(string(source), -1) {
 		kinds = append(kinds, match[1])
 	}
+	for _, c := range stat.Causes {
+		kinds = append(kinds, string(c.Wait))
+	}
 	for _, c := range waitCases {
 		caused = append(caused, c.kind)
 	}
 	slices.Sort(kinds)
+	kinds = slices.Compact(kinds)
 	slices.Sort(caused)
 	if !slices.Equal(kinds, caused) {
 		t.Errorf("the kinds are %v, and the cases %v", kinds, caused)

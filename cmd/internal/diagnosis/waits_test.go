@@ -25,8 +25,8 @@ func TestDiagnose_BlamesClientsOnlyWithoutWaits(t *testing.T) {
 		says          string // empty if there is no wait
 	}{
 		"a wait within the target":  {none, held(waits.Consumers, 19_000), ""},
-		"a wait beyond it":          {none, held(waits.MaxRate, 5e6), `group "g" waited at least 5.0 s`},
-		"handlers at work":          {none, held(waits.Unacknowledged, 500_000), ""},
+		"a wait beyond it":          {none, held("max_rate", 5e6), `group "g" waited at least 5.0 s`},
+		"handlers at work":          {none, held("unacknowledged", 500_000), ""},
 		"earlier refusals":          {counted(waits.DiskFull, 5, false), counted(waits.DiskFull, 5, false), ""},
 		"new refusals":              {counted(waits.DiskFull, 5, false), counted(waits.DiskFull, 9, false), "4 times"},
 		"one waiting handshake":     {none, counted(waits.Handshakes, 0, true), ""},

@@ -1,12 +1,15 @@
 package delivery
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // causeFinder says what holds the readers of one group, for both stalls and waits. The loops must be paused.
 type causeFinder struct {
+	group *groupDelivery
 	// groupCause holds every reader, if it is set.
 	groupCause *stat.Cause
 	// queueLimit is set if a work queue may start no job now. closestMember is the cause for the member of a work queue
@@ -14,8 +17,8 @@ type causeFinder struct {
 	queueLimit, closestMember *stat.Cause
 }
 
-func newCauseFinder(s *Service, g *groupDelivery) (f causeFinder) {
-	now := s.loops[0].monotonicNow
+func newCauseFinder(s *Service, g *groupDelivery) causeFinder {
+	f, now := causeFinder{group: g}, s.loops[0].monotonicNow
 	// Such a queue delivers nothing while jobs may be running that it does not know of.
 	isExclusive := g.workQueue != nil && (g.cursorOptions.ByKey || g.limitsInFlight)
 	switch {
@@ -23,12 +26,10 @@ func newCauseFinder(s *Service, g *groupDelivery) (f causeFinder) {
 		f.groupCause = stat.CauseUnconfirmed
 	case g.paused:
 		f.groupCause = stat.CausePaused
-	case s.state.FrozenReason != "" || s.state.FailureReason != "":
+	case s.state.FrozenReason != "" || s.state.FailureReason != "" || (isExclusive && s.state.Fenced):
 		f.groupCause = stat.CauseReadOnly
 	case len(g.members) == 0:
 		f.groupCause = stat.CauseNoMembers
-	case isExclusive && s.state.Fenced:
-		f.groupCause = stat.CauseReadOnly
 	case isExclusive && g.disconnectedMembers.awaitsResumes(now):
 		f.queueLimit = stat.CauseRebalancing
 	case g.workQueue != nil:
@@ -92,11 +93,8 @@ func (f *causeFinder) causeOf(rd *groupReader, due uint64) (*stat.Cause, ledger.
 	default:
 		member = memberCause(rd.owner)
 	}
-	var knownKeyHead ledger.Sequence
-	if rd.stallWatch != nil {
-		knownKeyHead = rd.stallWatch.stuckKeySeq
-	}
-	obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, knownKeyHead)
+	w := cmp.Or(rd.stallWatch, &unwatched)
+	obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, w.stuckKeySeq)
 	nothingIsReady := obstacle != ledger.ObstacleNone
 	hasBlockedMessages := rd.cur.Behind() > 0 || (isOrdered && nothingIsReady && rd.cur.Next() <= rd.cur.Last())
 	switch {
@@ -108,8 +106,8 @@ func (f *causeFinder) causeOf(rd *groupReader, due uint64) (*stat.Cause, ledger.
 		return stat.CauseOpenLimit, 0
 	case obstacle == ledger.ObstacleDelay:
 		return stat.CauseDelayed, seq
-	case rd.hasStuckKey():
-		return stat.CauseStuckKey, rd.stallWatch.blockingFailedJob.seq
+	case w.hasStuckKey:
+		return stat.CauseStuckKey, w.failedKeyHead
 	case nothingIsReady && !isOrdered && !hasBlockedMessages && rd.countHeldByOpenTxn() > 0:
 		return stat.CauseTransaction, 0
 	case f.queueLimit != nil:
@@ -120,10 +118,8 @@ func (f *causeFinder) causeOf(rd *groupReader, due uint64) (*stat.Cause, ledger.
 		return member, 0
 	case hasBlockedMessages:
 		return stat.CauseOrder, seq
-	case obstacle == ledger.ObstacleLease:
-		return stat.CauseUnacknowledged, seq
 	case nothingIsReady, rd.awaitsAcknowledgements():
-		return stat.CauseUnacknowledged, 0
+		return stat.CauseUnacknowledged, seq
 	}
 	return stat.CauseBacklog, 0
 }
@@ -135,15 +131,3 @@ func (rd *groupReader) awaitsAcknowledgements() bool {
 
 // countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
 func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.StableEnd()) }
-
-// isLate reports whether the reader's time lag exceeds stat.LateAfter.
-func (rd *groupReader) isLate() bool {
-	if rd.lagSample == nil {
-		return false
-	}
-	lagMs, _ := rd.ageOfOldest(rd.lagSample)
-	if lagMs > stat.LateAfter.Milliseconds() { // only then is it worth a search, in case the reader has caught up since
-		lagMs, _ = rd.measureLag()
-	}
-	return lagMs > stat.LateAfter.Milliseconds()
-}

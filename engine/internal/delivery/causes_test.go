@@ -195,7 +195,7 @@ func TestCauses_AnOpenTransactionIsNotBlamedOnTheConsumer(t *testing.T) {
 	r := newJobsRig(t, 2, patientQueue)
 	r.d.ensurePartition(rigTopic, 0).Transactions = new(openTransaction)
 	holdMessages(1, 16, 2)(r)
-	r.wantLastingStall(stat.StallTransaction, 2)
+	r.wantLastingStall("open_transaction", 2)
 	if wait := r.waitOfJobs(); wait.Kind != "" {
 		t.Errorf("got %+v", wait)
 	}
@@ -224,7 +224,7 @@ func TestCauses_ASlowGroupHasOneOnceItIsLate(t *testing.T) {
 func TestCauses_ALongJobIsAWaitOnceItsGroupIsLate(t *testing.T) {
 	r := newJobsRig(t, 2, patientQueue)
 	holdMessages(1, 16, 5)(r)
-	r.wantLastingStall(stat.StallInFlight, 5)
+	r.wantLastingStall("in_flight", 5)
 	if wait := r.waitOfJobs(); wait.Kind != "" {
 		t.Errorf("got %+v", wait)
 	}

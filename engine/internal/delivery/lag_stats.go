@@ -102,11 +102,12 @@ func (rd *groupReader) oldestDueStats() *stat.OldestDue {
 	}
 }
 
-// addLag adds the lag of a reader that has due messages.
-func (g *GroupStats) addLag(rd *groupReader) {
+// addLag adds the lag of a reader that has due messages, and returns it.
+func (g *GroupStats) addLag(rd *groupReader) (ms int64) {
 	ms, ok := rd.measureLag()
 	g.LagMs, g.LagMeasured = max(g.LagMs, ms), g.LagMeasured && ok
 	if i := int(rd.part.id); i < len(g.Parts) {
 		g.Parts[i].LagMs = max(g.Parts[i].LagMs, ms)
 	}
+	return ms
 }

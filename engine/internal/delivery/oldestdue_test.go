@@ -66,7 +66,7 @@ func TestStall_AStuckKeyIsReportedWhileOtherKeysMove(t *testing.T) {
 		r.w.finish(r.w.want(1)...)
 		if waited < stuckKeyThreshold {
 			r.wantStall("", 0)
-		} else if s := r.wantStall(stat.StallStuckKey, 3); s.Sequence != 1 || s.Failures != 1 {
+		} else if s := r.wantStall("stuck_key", 3); s.Sequence != 1 || s.Failures != 1 {
 			t.Errorf("got %+v", s)
 		}
 	}

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -27,20 +28,20 @@ type stallWatch struct {
 	// earliestStallAt. Both times are on the lease clock.
 	countsAsProgressingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
-	stuckKeySeq       ledger.Sequence
-	blockingFailedJob blockingJobWatch
+	stuckKeySeq ledger.Sequence
+	// failedKeyHead is the oldest failed job that blocks later jobs of its key, or 0. It has done so since blockedAt.
+	failedKeyHead ledger.Sequence
+	blockedAt     time.Duration
+	// hasStuckKey is set if that has lasted for stuckKeyThreshold, and isLate if the time lag exceeds stat.LateAfter.
+	hasStuckKey, isLate bool
 }
 
-// blockingJobWatch tracks the oldest failed job that blocks later jobs of its key. The key counts as stuck from stuckAt
-// on.
-type blockingJobWatch struct {
-	seq     ledger.Sequence // 0 if there is none
-	stuckAt time.Duration
-}
+// unwatched stands in for the stallWatch of a reader that has none yet. It never changes.
+var unwatched stallWatch
 
 // observeProgress updates the reader's stallWatch with its current counters. The parameter due is the number of due
 // messages, including those in flight.
-func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
+func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64, lagMs int64) {
 	finished := cs.Run.Acked + cs.Run.Skipped
 	if rd.stallWatch == nil {
 		if finished == 0 && cs.Unsettled == 0 && rd.countHeldByOpenTxn() == 0 {
@@ -50,31 +51,18 @@ func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	}
 	w, later := rd.stallWatch, rd.loop.leaseNow+stallThreshold
 	if finished != w.finishedMessageCount {
-		*w = stallWatch{
-			finishedMessageCount: finished, countsAsProgressingUntil: later, blockingFailedJob: w.blockingFailedJob,
-		}
+		w.finishedMessageCount, w.countsAsProgressingUntil, w.stuckKeySeq = finished, later, 0
+		w.earliestStallAt = later
 	}
-	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.blockingFailedJob.seq {
-		w.blockingFailedJob = blockingJobWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
+	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.failedKeyHead {
+		w.failedKeyHead, w.blockedAt = seq, rd.loop.leaseNow
 	}
+	w.hasStuckKey = w.failedKeyHead != 0 && rd.loop.leaseNow-w.blockedAt >= stuckKeyThreshold
+	w.isLate = lagMs > stat.LateAfter.Milliseconds()
 	if w.unfinishedDueCount == 0 {
 		w.earliestStallAt = later
 	}
 	w.unfinishedDueCount = due + rd.countHeldByOpenTxn()
-}
-
-// hasStuckKey reports whether one failed job has blocked its key for stuckKeyThreshold.
-func (rd *groupReader) hasStuckKey() bool {
-	w := rd.stallWatch
-	return w != nil && w.blockingFailedJob.seq != 0 && w.blockingFailedJob.stuckAt <= rd.loop.leaseNow
-}
-
-// stallFinder decides which readers of one group are reported as stalled. The loops must be paused.
-type stallFinder struct {
-	causeFinder
-	// ownersWithRecentAck is the set of consumers that own a partition which has recently made progress. Partitions of
-	// a work queue have no owner, so the key nil stands for all of its members.
-	ownersWithRecentAck map[*consumer]bool
 }
 
 // findStalls fills in the stalls of the group and its partitions in g. observeProgress must just have been called for
@@ -83,17 +71,20 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	if gd.tracksRedrive || gd.temporary {
 		return
 	}
-	f := stallFinder{newCauseFinder(s, gd), map[*consumer]bool{}}
+	f := newCauseFinder(s, gd)
+	// Partitions of a work queue have no owner, so the key nil stands for all of its members.
+	ownersWithRecentAck := map[*consumer]bool{}
 	for rd := range gd.readers() {
 		if rd.stallWatch != nil && rd.loop.leaseNow < rd.stallWatch.countsAsProgressingUntil {
-			f.ownersWithRecentAck[rd.owner] = true
+			ownersWithRecentAck[rd.owner] = true
 		}
 	}
 	for i := range g.Parts {
 		var part stat.Stall
 		for _, set := range gd.readerSets {
 			if i < len(set.readers) {
-				part.Add(f.stallOf(set.readers[i]))
+				rd := set.readers[i]
+				part.Add(f.stallOf(rd, ownersWithRecentAck[rd.owner]))
 			}
 		}
 		part.Partition, part.Partitions = i, 1
@@ -104,23 +95,25 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 }
 
-func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
-	w := rd.stallWatch
-	if w == nil || w.unfinishedDueCount == 0 {
-		return stat.Stall{}
-	}
-	isBlocked := f.outageOf(rd) != nil || rd.hasStuckKey()
-	isMoving, isLate := !isBlocked && rd.loop.leaseNow < w.earliestStallAt, rd.isLate()
-	if isMoving && !isLate {
+// stallOf returns a reader's cause if the reader is not moving or is late. The parameter ownerIsBusy is set if its
+// consumers have recently finished a message of any partition.
+func (f *causeFinder) stallOf(rd *groupReader, ownerIsBusy bool) stat.Stall {
+	w := cmp.Or(rd.stallWatch, &unwatched)
+	isMoving := rd.loop.leaseNow < w.earliestStallAt && f.outageOf(rd) == nil && !w.hasStuckKey
+	if w.unfinishedDueCount == 0 || (isMoving && !w.isLate) {
 		return stat.Stall{}
 	}
 	cause, seq := f.causeOf(rd, w.unfinishedDueCount-rd.countHeldByOpenTxn())
-	isMoving = isMoving || f.isBusyElsewhere(rd, cause)
-	if isMoving && !isLate {
-		return stat.Stall{}
-	}
-	if cause == stat.CauseStuckKey {
+	switch cause { // with these, a partition may only be waiting for its turn
+	case stat.CauseConsumers, stat.CauseConnection:
+		isMoving = isMoving || ownerIsBusy
+	case stat.CauseRetries, stat.CauseOrder, stat.CauseUnacknowledged:
+		isMoving = isMoving || (ownerIsBusy && !f.group.cursorOptions.Ordered)
+	case stat.CauseStuckKey:
 		w.stuckKeySeq = seq
+	}
+	if isMoving && !w.isLate {
+		return stat.Stall{}
 	}
 	s := stat.Stall{
 		Reason: cause.Stall, Wait: cause.Wait, Late: isMoving, Messages: w.unfinishedDueCount, Sequence: uint64(seq),
@@ -133,11 +126,4 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 		}
 	}
 	return s
-}
-
-// isBusyElsewhere reports whether the partition is not blocked, and its consumers are busy with other partitions.
-func (f *stallFinder) isBusyElsewhere(rd *groupReader, cause *stat.Cause) bool {
-	awaitsMember := cause == stat.CauseConsumers || cause == stat.CauseConnection
-	awaitsMessage := cause.Stall == stat.StallRetries || cause.Stall == stat.StallInFlight
-	return f.ownersWithRecentAck[rd.owner] && (awaitsMember || (awaitsMessage && !rd.group.cursorOptions.Ordered))
 }

@@ -24,18 +24,18 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true, Retry: metadata.RetryRocketMQ})
 	r.wantStall("", 0)
 	r.publishN(1, 2, 1)
-	r.wantStall(stat.StallNoMembers, 2)
+	r.wantStall("no_members", 2)
 
 	w := r.workers(1, 1)[0]
 	first := w.want(1)[0]
 	r.wantStall("", 0)
 	r.advanceTime(stallThreshold)
-	r.wantStall(stat.StallNoCredit, 2)
+	r.wantStall("no_credit", 2)
 
 	w.credit(w.sub, protocol.CreditSet, 10, 1000)
 	r.turn()
 	second := w.want(1)[0]
-	r.wantStall(stat.StallInFlight, 2)
+	r.wantStall("in_flight", 2)
 
 	w.ack(&first, 0)
 	w.nack(&second, protocol.NackRetryLater)
@@ -43,7 +43,7 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r.commit()
 	r.wantStall("", 0)
 	r.advanceTime(stallThreshold)
-	s := r.wantStall(stat.StallRetries, 1)
+	s := r.wantStall("retries", 1)
 	if s.Partition != 1 || s.Sequence != 2 || s.Failures != 1 || s.RetryInMs == 0 {
 		t.Errorf("got %+v", s)
 	}
@@ -76,7 +76,7 @@ func TestStall_APausedGroupCountsAllItsPartitions(t *testing.T) {
 	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true, Paused: true})
 	r.publishN(0, 2, 1)
 	r.publishN(1, 3, 1)
-	if s := r.wantStall(stat.StallPaused, 5); s.Partitions != 2 {
+	if s := r.wantStall("paused", 5); s.Partitions != 2 {
 		t.Errorf("got %+v", s)
 	}
 }
@@ -100,7 +100,7 @@ func TestStall_AWithheldGroupIsUnconfirmed(t *testing.T) {
 	w := r.workers(1, 1)[0]
 	r.publishN(0, 1, 1)
 	w.want(0)
-	r.wantStall(stat.StallUnconfirmed, 1)
+	r.wantStall("unconfirmed", 1)
 
 	r.s.cfg.Host = r
 	r.s.OnGroupConfigured(jobsGroup)
@@ -114,7 +114,7 @@ func TestStall_AGroupIsReadOnlyWithoutAQuorum(t *testing.T) {
 	r.workers(1, 1)
 	r.publishN(0, 2, 1)
 	r.freeze("no quorum")
-	r.wantStall(stat.StallReadOnly, 2)
+	r.wantStall("read_only", 2)
 	r.freeze("")
 	r.wantStall("", 0)
 }
@@ -127,7 +127,7 @@ func TestStall_APartitionIsUnreadableUntilAReadSucceeds(t *testing.T) {
 		r.store.err = errors.New("input/output error")
 		w := r.members(members, 16)[0]
 		r.completeReads()
-		if s := r.wantStall(stat.StallUnreadable, 2); s.Partition != 1 {
+		if s := r.wantStall("unreadable", 2); s.Partition != 1 {
 			t.Errorf("got %+v", s)
 		}
 		r.store.err = nil
@@ -143,11 +143,11 @@ func TestStall_APartitionIsRebalancingUntilItHasANewOwner(t *testing.T) {
 	r.publishN(1, 2, 1)
 	epoch := w.want(1)[0].OwnershipEpoch
 	r.s.BeginRevocation(jobsGroup, rigMember, 1, epoch)
-	r.wantLastingStall(stat.StallRebalancing, 2)
+	r.wantLastingStall("rebalancing", 2)
 	r.s.RevokePartition(jobsGroup, rigMember, 1, epoch, true)
-	r.wantStall(stat.StallRebalancing, 2)
+	r.wantStall("rebalancing", 2)
 	r.s.AssignPartition(w.sub, 1, epoch+1)
-	r.wantStall(stat.StallNoCredit, 2)
+	r.wantStall("no_credit", 2)
 }
 
 func TestStall_ADelayCountsOnlyIfItHoldsBackOthers(t *testing.T) {
@@ -157,7 +157,7 @@ func TestStall_ADelayCountsOnlyIfItHoldsBackOthers(t *testing.T) {
 	r.commit()
 	r.wantLastingStall("", 0)
 	r.publishN(0, 2, 1)
-	if s := r.wantLastingStall(stat.StallDelayed, 2); s.Sequence != 1 {
+	if s := r.wantLastingStall("delayed", 2); s.Sequence != 1 {
 		t.Errorf("got %+v", s)
 	}
 }
@@ -169,7 +169,7 @@ func TestStall_ADeadLetterThatCannotBeStored(t *testing.T) {
 	r.publishN(0, 1, 1)
 	w.nack(new(w.wantAttempt(1)), protocol.NackReject)
 	r.settle(0)
-	r.wantLastingStall(stat.StallDeadLetters, 1)
+	r.wantLastingStall("dead_letters", 1)
 }
 
 func TestStall_TooManyOpenMessages(t *testing.T) {
@@ -178,5 +178,5 @@ func TestStall_TooManyOpenMessages(t *testing.T) {
 	w := r.workers(1, 16)[0]
 	r.publishN(0, 3, 1)
 	w.want(2)
-	r.wantLastingStall(stat.StallOpenLimit, 3)
+	r.wantLastingStall("open_limit", 3)
 }

@@ -132,12 +132,13 @@ func (s *Service) FillGroupStats(g *GroupStats) {
 			cs := rd.cur.Stats()
 			due := rd.loop.countDue(rd.cur, rd.part, cs.Unsettled)
 			g.Due += due
-			rd.observeProgress(&cs, due)
 			lag = max(lag, cs.Depth)
 			g.addCursor(i, n == 0, &cs)
+			var lagMs int64
 			if due > 0 && !gd.tracksRedrive {
-				g.addLag(rd)
+				lagMs = g.addLag(rd)
 			}
+			rd.observeProgress(&cs, due, lagMs)
 			if gd.workQueue != nil {
 				g.addMemberLeases(rd.cur)
 			}

@@ -33,8 +33,8 @@ func (s *Service) SampleWaits() (sample waits.Sample) {
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		g := s.groups[id]
 		if t, ok := s.cfg.Topics.Topic(g.topic); ok && !g.tracksRedrive && !g.temporary {
-			f := waitFinder{newCauseFinder(s, g), g, t.Name}
-			f.addTo(&sample)
+			f := newCauseFinder(s, g)
+			f.addWaits(&sample, t.Name)
 		}
 	}
 	return sample
@@ -80,20 +80,13 @@ func timeBetweenMs(from, to uint64) time.Duration {
 	return time.Duration(to-min(from, to)) * time.Millisecond
 }
 
-// waitFinder finds the messages of one group that wait.
-type waitFinder struct {
-	causeFinder
-	group *groupDelivery
-	topic string
-}
-
-func (f *waitFinder) addTo(sample *waits.Sample) {
+func (f *causeFinder) addWaits(sample *waits.Sample, topic string) {
 	// A group that is held as a whole gets one entry, so that abandoned groups do not fill the sample.
 	var whole waits.Held
 	sample.Cost += len(f.group.members)
 	for rd := range f.group.readers() {
 		sample.Cost += 1 + (ledger.Inspect(rd.cur).EntryCount()+len(rd.part.delaySummary))/entriesPerCursorCost
-		switch h := f.heldIn(rd); {
+		switch h := f.heldIn(rd, topic); {
 		case h.Messages == 0:
 		case f.groupCause == nil:
 			sample.Add(h)
@@ -110,7 +103,7 @@ func (f *waitFinder) addTo(sample *waits.Sample) {
 }
 
 // heldIn describes the waiting messages of a reader. Their count is 0 if there are none.
-func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
+func (f *causeFinder) heldIn(rd *groupReader, topic string) waits.Held {
 	d, cur := rd.loop, rd.cur
 	if cur.Floor() >= cur.Last() {
 		return waits.Held{}
@@ -136,7 +129,7 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 		return waits.Held{}
 	}
 	cause, _ := f.causeOf(rd, h.Messages)
-	h.Subject = cause.Subject(f.topic, f.group.name)
+	h.Subject = cause.Subject(topic, f.group.name)
 	switch {
 	case cause == stat.CauseTransaction: // sampleOpenTransactions adds it, with the transaction's id
 		return waits.Held{}
@@ -149,7 +142,7 @@ func (f *waitFinder) heldIn(rd *groupReader) waits.Held {
 	if inDoubt := f.groupCause != nil || mayOvercount(rd); inDoubt || rd.lagSample != nil {
 		lagMs, isKnown := rd.measureLag()
 		// A disk that holds up deliveries also keeps the lag unknown.
-		awaitsDisk := !isKnown && (h.Kind == waits.Backlog || h.Kind == waits.Unreadable)
+		awaitsDisk := !isKnown && (cause == stat.CauseBacklog || cause == stat.CauseUnreadable)
 		if inDoubt && lagMs == 0 && !awaitsDisk {
 			return waits.Held{}
 		}
@@ -169,7 +162,7 @@ func findQueueInClient(rd *groupReader) (count uint64, age time.Duration) {
 			break
 		}
 	}
-	if !isQueued && !rd.isLate() {
+	if !isQueued && !cmp.Or(rd.stallWatch, &unwatched).isLate {
 		return 0, 0
 	}
 	lagMs, _ := rd.measureLag()

@@ -60,7 +60,7 @@ func OfTrace(ctx context.Context, c *client.Client, topic string, partition int,
 
 // Key returns a stuck key. It reads the message, so it returns nil to a user who may not consume the topic.
 func Key(ctx context.Context, c *client.Client, topic string, s *stat.Stall) []byte {
-	if s.Reason != stat.StallStuckKey || s.Sequence == 0 {
+	if s.Reason != stat.CauseStuckKey.Stall || s.Sequence == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

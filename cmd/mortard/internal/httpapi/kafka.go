@@ -97,7 +97,7 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 	if err := who.CheckNames("HTTP get-kafka-group", "", in.Group); err != nil {
 		return kafkaGroupDetail{}, err
 	}
-	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Group: in.Group}) // with a share group's work queues
+	snap, err := a.kafkaSnapshot(ctx, "", in.Group)
 	if err != nil {
 		return kafkaGroupDetail{}, err
 	}
@@ -109,15 +109,9 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 				visible = append(visible, t)
 			}
 		}
-		var queueStalls []*stat.Stall
-		for i := range snap.Coord.Groups {
-			if queue := &snap.Coord.Groups[i]; g.Type == stat.TypeShare && who.sees(queue.Topic, g.Group) {
-				queueStalls = append(queueStalls, queue.Stall)
-			}
-		}
 		if len(visible) > 0 || who.sees("*", g.Group) {
 			g.Type, g.Topics, g.Members = g.Kind(), visible, append([]stat.KafkaMember{}, g.Members...)
-			return kafkaGroupDetail{g, g.Stall(queueStalls), View{stale(snap)}}, nil
+			return kafkaGroupDetail{g, g.Stall(), View{stale(snap)}}, nil
 		}
 	}
 	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q that your grants cover: %w",

@@ -74,7 +74,7 @@ const maxBlockedGroups = 5
 
 // blockingReasons are the stalls that more consumers would not end. The alert on stalled groups has the same ones.
 var blockingReasons = []stat.StallReason{
-	stat.StallUnreadable, stat.StallStuckKey, stat.StallDeadLetters, stat.StallOpenLimit,
+	stat.CauseUnreadable.Stall, stat.CauseStuckKey.Stall, stat.CauseDeadLetters.Stall, stat.CauseOpenLimit.Stall,
 }
 
 type blockedGroup struct {
@@ -113,7 +113,7 @@ type oldestJob struct {
 func oldestJobs(c *monitor.Census, sees visibility) []oldestJob {
 	var all []oldestJob
 	for name, g := range c.Groups {
-		paused := g.Stall != nil && g.Stall.Reason == stat.StallPaused
+		paused := g.Stall != nil && g.Stall.Reason == stat.CausePaused.Stall
 		if g.OldestDue != nil && (g.OldestDue.Running || !paused) && sees(name.Topic, name.Group) {
 			all = append(all, oldestJob{name.Topic, name.Group, *g.OldestDue, g.LimitedBy})
 		}

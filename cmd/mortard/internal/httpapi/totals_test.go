@@ -53,11 +53,11 @@ func TestBlockedGroups_AreTheWorstThatTheCallerMaySee(t *testing.T) {
 	}
 	census := &monitor.Census{Groups: map[monitor.Name]monitor.Group{
 		{Topic: "jobs", Group: "moving"}:   {Due: 1000},
-		{Topic: "jobs", Group: "busy"}:     stalled(stat.StallNoCredit, 1000),
-		{Topic: "secret", Group: "hidden"}: stalled(stat.StallStuckKey, 1000),
+		{Topic: "jobs", Group: "busy"}:     stalled("no_credit", 1000),
+		{Topic: "secret", Group: "hidden"}: stalled("stuck_key", 1000),
 	}}
 	for i := range uint64(7) {
-		census.Groups[monitor.Name{Topic: "jobs", Group: fmt.Sprint("g", i)}] = stalled(stat.StallStuckKey, i/2)
+		census.Groups[monitor.Name{Topic: "jobs", Group: fmt.Sprint("g", i)}] = stalled("stuck_key", i/2)
 	}
 	worst, total := blockedGroups(census, seesTopics("jobs"))
 	var names []string
@@ -94,7 +94,7 @@ func TestRemovalPending_SumsTheShards(t *testing.T) {
 }
 
 func TestOldestJobs_LeaveOutHiddenQueuesAndJobsThatWaitInPausedOnes(t *testing.T) {
-	paused := &stat.Stall{Reason: stat.StallPaused}
+	paused := &stat.Stall{Reason: "paused"}
 	census := &monitor.Census{Groups: map[monitor.Name]monitor.Group{
 		{Topic: "jobs", Group: "idle"}:     {},
 		{Topic: "jobs", Group: "paused"}:   {Stall: paused, OldestDue: &stat.OldestDue{AgeMs: 900}},

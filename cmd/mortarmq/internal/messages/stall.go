@@ -50,18 +50,15 @@ func (s *Stall) String() string {
 	return fmt.Sprintf("%s (%s)", s.Detail, strings.Join(parts, ", "))
 }
 
-func (s *Stall) state() string {
-	if s.Late {
-		return "Late"
-	}
-	return "Not moving"
-}
-
 // Lines returns the part of a group's summary that explains s, which may be nil.
 func (s *Stall) Lines() string {
 	if s == nil {
 		return ""
 	}
+	state := "Not moving"
+	if s.Late {
+		state = "Late"
+	}
 	return fmt.Sprintf("%s: %s\n  That holds up %s in %s. %s\n",
-		s.state(), s, cli.Count(int(s.Messages), "message"), cli.Count(s.Partitions, "partition"), s.Remedy)
+		state, s, cli.Count(int(s.Messages), "message"), cli.Count(s.Partitions, "partition"), s.Remedy)
 }

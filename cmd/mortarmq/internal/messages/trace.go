@@ -65,7 +65,7 @@ sequence of a message. A broadcast group has a line for each member.
   aborted          its Kafka transaction was aborted
   cancelled        'mortarmq cancel' or a client has withdrawn it
 
-For a waiting message, a note says why its group is not moving in that partition. It names a stuck key
+For a waiting message, a note says what holds up its group in that partition. It names a stuck key
 if you may consume the topic.
 
 Columns: group, state, detail. The detail is for people; --json has its parts as fields.`,
@@ -123,7 +123,7 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace, stalls []*St
 	for i := range t.Groups {
 		g := &t.Groups[i]
 		if stalls[i] != nil && !g.Paused {
-			inv.Note("group %q is %s: %s", g.Group, strings.ToLower(stalls[i].state()), stalls[i])
+			inv.Note("group %q is held up: %s", g.Group, stalls[i])
 		}
 		rows = append(rows, traceRow{
 			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Stall: stalls[i],

@@ -225,7 +225,8 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 	topics := map[string][]stat.KafkaTopic{}
 	for i := range all {
 		g := &all[i]
-		topics[g.Name] = append(topics[g.Name], stat.KafkaTopic{Topic: g.Topic, Partitions: []stat.KafkaPartition{}})
+		topic := stat.KafkaTopic{Topic: g.Topic, Partitions: []stat.KafkaPartition{}, QueueStall: g.Stall}
+		topics[g.Name] = append(topics[g.Name], topic)
 	}
 	var list []stat.KafkaGroup
 	t := co.refreshTerm()

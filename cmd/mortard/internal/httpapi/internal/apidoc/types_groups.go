@@ -12,7 +12,7 @@ var (
 )
 
 func stallReasons() (list []any) {
-	for _, reason := range stat.StallReasons() {
+	for _, reason := range stat.StallReasons {
 		list = append(list, reason)
 	}
 	return list
