@@ -82,7 +82,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	for i := range g.Parts {
 		var part stat.Stall
 		for _, set := range gd.readerSets {
-			if i < len(set.readers) {
+			if i < len(set.readers) && cmp.Or(set.readers[i].stallWatch, &unwatched).unfinishedDueCount > 0 {
 				rd := set.readers[i]
 				part.Add(f.stallOf(rd, ownersWithRecentAck[rd.owner]))
 			}
@@ -95,12 +95,12 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 }
 
-// stallOf returns a reader's cause if the reader is not moving or is late. The parameter ownerIsBusy is set if its
+// stallOf returns the cause of a reader with work, if it is not moving or is late. ownerIsBusy is set if its
 // consumers have recently finished a message of any partition.
 func (f *causeFinder) stallOf(rd *groupReader, ownerIsBusy bool) stat.Stall {
-	w := cmp.Or(rd.stallWatch, &unwatched)
+	w := rd.stallWatch
 	isMoving := rd.loop.leaseNow < w.earliestStallAt && f.outageOf(rd) == nil && !w.hasStuckKey
-	if w.unfinishedDueCount == 0 || (isMoving && !w.isLate) {
+	if isMoving && !w.isLate {
 		return stat.Stall{}
 	}
 	cause, seq := f.causeOf(rd, w.unfinishedDueCount-rd.countHeldByOpenTxn())

@@ -86,6 +86,9 @@ func (f *causeFinder) addWaits(sample *waits.Sample, topic string) {
 	sample.Cost += len(f.group.members)
 	for rd := range f.group.readers() {
 		sample.Cost += 1 + (ledger.Inspect(rd.cur).EntryCount()+len(rd.part.delaySummary))/entriesPerCursorCost
+		if rd.cur.Floor() >= rd.cur.Last() {
+			continue
+		}
 		switch h := f.heldIn(rd, topic); {
 		case h.Messages == 0:
 		case f.groupCause == nil:
@@ -105,9 +108,6 @@ func (f *causeFinder) addWaits(sample *waits.Sample, topic string) {
 // heldIn describes the waiting messages of a reader. Their count is 0 if there are none.
 func (f *causeFinder) heldIn(rd *groupReader, topic string) waits.Held {
 	d, cur := rd.loop, rd.cur
-	if cur.Floor() >= cur.Last() {
-		return waits.Held{}
-	}
 	open := ledger.Inspect(cur).Undelivered(d.leaseNow)
 	h := waits.Held{
 		Partition: int(rd.part.id), Member: cur.Key().Member,
@@ -125,7 +125,7 @@ func (f *causeFinder) heldIn(rd *groupReader, topic string) waits.Held {
 	if allAreDelivered {
 		h.Messages, h.Overdue = findQueueInClient(rd)
 	}
-	if h.Messages == 0 {
+	if allAreDelivered && h.Overdue < time.Second { // handlers may take that long
 		return waits.Held{}
 	}
 	cause, _ := f.causeOf(rd, h.Messages)
