@@ -37,7 +37,8 @@ waits name quotas, memory budgets and refused publishes, which can concern any t
 A warning names each node whose disk stalls or has stopped, even if the other nodes hide that from clients.
 
 A batch counts as one publish. Delivery begins at the commit, so a message takes about the sum of the two. It
-counts only for consumers that were waiting, not for a backlog.
+ends at the write to the consumer's socket, and so includes batching such as Kafka's fetch.min.bytes, which a wait
+then names. It counts only for consumers that were waiting, not for a backlog.
 
 The stages count each publish, and a node's FLUSH counts each write. ACK is the leader's wait for that follower,
 and ROUND TRIP its latest probe of the link. CPU is the share of its CPUs that a node used. CPU WAIT adds up the

@@ -57,6 +57,8 @@ type Record struct {
 	batch.Stored
 	Partition, Attempt uint16
 	Delivery           Delivery
+	// ReceivedAt is when the worker had the first record of this one's batch.
+	ReceivedAt time.Time
 }
 
 // Delivery is a Worker's lease on a record.

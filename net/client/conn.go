@@ -70,6 +70,7 @@ type conn struct {
 	memoryWait               *memoryWait // nil unless partialFrame waits for memory
 	heldRequests             heldRequestQueue
 	timerEntry               wheelEntry
+	sendTimer                sendTimer
 	sampledKernelUnsentBytes int // bytes in the kernel's send buffer at kernelUnsentSampledAt
 
 	// Times on the server's clock.
@@ -520,6 +521,7 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 		}
 		if empty {
 			c.lastOutputProgressAt, c.nextBorrowedCopyAt = l.now, 0
+			c.sendTimer.end = 0 // in case a direct write has sent the rest
 			return true, true, outputEnded
 		}
 		if c.socketFull {
@@ -552,9 +554,11 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 		if left -= sent; sent > 0 {
 			c.lastOutputProgressAt = l.now
 			l.releaserScratch = c.dequeueSentBytes(sent, uncopied, l.releaserScratch[:0])
+			c.sendTimer.stopIfSent(c)
 		}
 		if sent < n || err != nil { // the socket is full
 			c.socketFull = true
+			c.sendTimer.start(c)
 			c.lastOutputProgressAt, c.kernelUnsentSampledAt, c.sampledKernelUnsentBytes = l.now, l.now, c.kernelUnsentBytes()
 			if c.nextBorrowedCopyAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
 				c.checkPinnedOutput()
@@ -590,6 +594,7 @@ func (c *conn) checkPinnedOutput() (stillUnsent bool) {
 func (c *conn) copyBorrowedOutput() {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
+	c.sendTimer.noteUnsent(c)
 	if !c.checkPinnedOutput() {
 		return
 	}

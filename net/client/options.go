@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/leaderfeed"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -127,6 +128,8 @@ type Options struct {
 	Headroom *headroom.Gate
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
+	// SendWaits receives the times for which ready messages wait to be written. It may be nil.
+	SendWaits *sendwait.Table
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
 	NoSendfile bool

@@ -394,7 +394,9 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 
 func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
-		if err := c.respondToFetch(h, fetched); err != nil {
+		err := c.respondToFetch(h, fetched)
+		c.fetcher.sendTimer.finish(c)
+		if err != nil {
 			return err
 		}
 		c.fetcher.watches.watchDrainedPartitions(c, &c.fetcher.responseBuilder)
@@ -407,7 +409,10 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if c.fetcher.reservedMemory.bytes == 0 { // otherwise shareFetch has charged it
 		c.chargeAsResponse(cap(*buf))
 	}
-	return c.writeResponse(*buf)
+	err := c.writeResponse(*buf)
+	c.fetcher.sendTimer.noteWritten(c.s.opts.SendWaits) // for a ShareFetch
+	c.fetcher.sendTimer.finish(c)
+	return err
 }
 
 // writeResponse writes the current request's response. One that holds memory of Fetch responses has their time limits.

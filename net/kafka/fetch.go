@@ -46,6 +46,7 @@ type fetcher struct {
 	incrementalFetch incrementalFetch
 	plan             fetchPlan
 	skipTimer        skipTimer
+	sendTimer        sendTimer
 	// Both are in the budget for waiting. waitingMemory is for the current Fetch, once that has waited. notesMemory is
 	// for sentRanges, oversized and referrals.
 	waitingMemory, notesMemory reservation
@@ -131,20 +132,24 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	c.allowFileReads()
 	f.shrinkToAllowance(req.MaxBytes)
 	c.useReadAhead()
+	f.sendTimer.beginFetch(req.MinBytes, req.MaxWaitMillis)
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	for {
 		throttle := c.Session.ConsumeDelay()
 		stalled := throttle > 0 || !c.readAvailable()
 		f.reservedMemory.settle(f.batchBytes)
 		f.requestMissingMemory(c)
+		f.sendTimer.noteAttempt(throttle > 0, f.missingBytes > 0)
 		ready := f.respondNow || f.batchBytes >= f.minBytes || (f.batchBytes > 0 && (stalled || f.isFull()))
 		// A grant of memory wakes the Fetch, so it need not poll for that.
 		if ready || !c.awaitRecords(req, deadline, stalled && !f.memoryRequest.isPending()) {
 			break
 		}
+		f.sendTimer.noteWait(c)
 		f.plan.resume(c, req)
 		f.shrinkToAllowance(req.MaxBytes)
 	}
+	f.sendTimer.endReads(f.hasWaited)
 	c.finishFileReads()
 	c.probePartitions(f.unreadPartitions())
 	f.followerFetch.finish(c)
@@ -337,6 +342,7 @@ func (c *conn) readPartitions(parts []*partitionFetch) (progress bool) {
 		if code := c.addReadResult(p, encoder); code != 0 {
 			f.failPartition(p, code)
 		}
+		f.sendTimer.noteRead(p, from, f.hasWaited)
 		p.read.Release()
 		progress = progress || p.bytesLeft == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
 	}

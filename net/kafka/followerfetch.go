@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -102,6 +103,9 @@ func (f *followerFetch) awaitCatchUp(c *conn) {
 		}
 	}
 	c.readAllAndWait(ahead)
+	if len(ahead) > 0 {
+		c.fetcher.sendTimer.response.Blame(sendwait.FollowerLag)
+	}
 	for _, p := range ahead {
 		p.read.Release()
 		if p.read.Code == 0 && p.firstSequence <= p.read.Extent.End+1 {

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
@@ -96,6 +97,8 @@ type Options struct {
 	Memory *budget.Pool
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
+	// SendWaits receives the times for which ready messages wait to be written. It may be nil.
+	SendWaits *sendwait.Table
 	// Headroom admits connections, offsets, group members and transactional ids. If it is nil, only fixed limits apply.
 	Headroom *headroom.Gate
 	// Logger defaults to slog.Default().

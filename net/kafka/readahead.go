@@ -57,6 +57,7 @@ func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	if next := f.predictNextReads(); len(next) > 0 && c.Session.ConsumeDelay() <= 0 {
 		return c.writeAndReadAhead(out, next)
 	}
+	defer f.sendTimer.noteWritten(c.s.opts.SendWaits)
 	return out.write()
 }
 
@@ -68,6 +69,7 @@ func (c *conn) writeAndReadAhead(out fetchWriter, next []partitionFetch) error {
 	written := make(chan error, 1)
 	go func() {
 		err := out.write()
+		c.fetcher.sendTimer.noteWritten(c.s.opts.SendWaits)
 		c.transfer.end() // a slow read-ahead is not the client's stall
 		written <- err
 	}()

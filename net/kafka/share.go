@@ -5,6 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 
@@ -35,7 +36,11 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	f.reservedMemory.account, f.missingBytes = c.accounts[forFetch], 0
 	fetch.MaxBytes = int32(min(int64(fetch.MaxBytes), f.reservedMemory.account.Allowance()/copies))
 	defer f.requestMissingMemory(c)
-	return c.s.shareCoordinator.Fetch(&c.Call, fetch, func(bytes int) []byte {
+	var timer *sendwait.Response
+	if c.s.opts.SendWaits.Active() {
+		timer = &f.sendTimer.response
+	}
+	return c.s.shareCoordinator.Fetch(&c.Call, fetch, timer, func(bytes int) []byte {
 		f.memoryRequest.collect(&f.reservedMemory)
 		if !f.reserveAtLeast(copies * bytes) {
 			f.reservedMemory.release()

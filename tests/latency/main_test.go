@@ -23,6 +23,7 @@ type report struct {
 	NodeID            *int `json:"node_id"`
 	Publish, Delivery struct {
 		Count int
+		P50Ms float64 `json:"p50_ms"`
 		P99Ms float64 `json:"p99_ms"`
 	}
 	Nodes   []struct{ Leader bool }
@@ -40,7 +41,7 @@ type report struct {
 	text string
 }
 
-type wait struct{ Kind, Topic, Group, User, Summary string }
+type wait struct{ Kind, Topic, Group, User, Name, Setting, Summary string }
 
 func (r report) hasWait(kind string) bool {
 	return slices.ContainsFunc(r.Waits, func(w wait) bool { return w.Kind == kind })

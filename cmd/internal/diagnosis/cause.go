@@ -64,7 +64,7 @@ func (e *evidence) conclude() *finding {
 		return f
 	}
 	if e.leader.publish.Count() == 0 {
-		return e.concludeWithoutCause()
+		return cmp.Or(e.findSendWait(), e.concludeWithoutCause())
 	}
 	if f := cmp.Or(e.findPause(), e.findCPUShortage(), e.findSlowQuorum(), e.findSlowDisk(), e.findOverload()); f != nil {
 		return f
@@ -77,7 +77,7 @@ func (e *evidence) conclude() *finding {
 		f.summary += " The other nodes hide this for now, but publishes will be slow if one of them fails."
 		return f
 	}
-	return e.concludeWithoutCause()
+	return cmp.Or(e.findSendWait(), e.concludeWithoutCause())
 }
 
 // findOutage covers the cases in which the leader's histograms are missing or cannot be trusted.

@@ -94,6 +94,7 @@ type interval struct {
 	topics       []TopicCounters
 
 	waits []Wait
+	sends sendInterval
 	// reportsWaits is set unless the node runs 0.7.0. waitsAreComplete is set if it has looked for every kind of wait.
 	reportsWaits, waitsAreComplete bool
 }

@@ -59,7 +59,7 @@ type LatencyReport struct {
 	Topic      string      `json:"topic,omitempty" doc:"The topic of publish and delivery; absent for all topics"`
 	DurationMs int64       `json:"duration_ms" doc:"The length of the interval"`
 	Publish    Percentiles `json:"publish" doc:"From reading a publish request to its response"`
-	Delivery   Percentiles `json:"delivery" doc:"From a message's commit to its delivery to a waiting consumer"`
+	Delivery   Percentiles `json:"delivery" doc:"From a message's commit until it is written to a waiting consumer"`
 
 	Stages            PublishStages  `json:"stages" doc:"The leader's stages, over all topics"`
 	BackloggedPercent float64        `json:"backlogged_percent" doc:"The publishes that four rounds left behind"`
@@ -147,7 +147,7 @@ func Diagnose(topic string, duration, target time.Duration, nodes []Observation)
 	if e.leader != nil {
 		r.addLeader(e.leader)
 	}
-	r.Delivery = percentilesOf(e.deliveries())
+	r.Delivery = percentilesOf(e.deliveriesUntilWritten())
 	all := e.listWaits()
 	r.Waits, r.WaitsComplete = all[:min(len(all), maxWaits)], len(all) <= maxWaits && e.waitsAreComplete()
 	f := e.conclude()

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 )
@@ -15,6 +16,8 @@ const (
 	// maxHeldPerReading is the number of subjects in WaitCounters.Held, and maxWaits that in a report.
 	maxHeldPerReading = 200
 	maxWaits          = 20
+	// maxLeadingSendWaits is how many waits in listeners come before the others.
+	maxLeadingSendWaits = 3
 	// minSamples is how many samples it takes to see a wait.
 	minSamples = 2
 	// minProbes is how many probes of an event loop give a median that one stall does not decide.
@@ -23,10 +26,11 @@ const (
 
 // WaitCounters is what a node knows of the waits that no latency histogram shows.
 type WaitCounters struct {
-	Samples    uint64              `json:"samples" doc:"The complete samples of the groups, taken while watch_ms ran"`
-	Held       []HeldMessages      `json:"held,omitempty" doc:"With waits_since_us: up to 200 waits since then"`
-	Counts     []waits.WaitCount   `json:"counts,omitempty" doc:"Refusals, and waits for quotas and budgets"`
-	EventLoops []stat.Distribution `json:"event_loops,omitempty" doc:"For each event loop: how long probes waited"`
+	Samples    uint64               `json:"samples" doc:"The complete samples of the groups, taken while watch_ms ran"`
+	Held       []HeldMessages       `json:"held,omitempty" doc:"With waits_since_us: up to 200 waits since then"`
+	Counts     []waits.WaitCount    `json:"counts,omitempty" doc:"Refusals, and waits for quotas and budgets"`
+	EventLoops []stat.Distribution  `json:"event_loops,omitempty" doc:"For each event loop: how long probes waited"`
+	Sends      []sendwait.SendCount `json:"sends,omitempty" doc:"Waits to be written to a socket, while watch_ms ran"`
 }
 
 // HeldMessages is the longest wait of a subject's messages.
@@ -44,6 +48,7 @@ type Wait struct {
 	Count    uint64  `json:"count" doc:"The messages that waited, or the times that a client waited or was refused"`
 	WaitedMs float64 `json:"waited_ms,omitempty" doc:"How long the wait was at least, if it is timed"`
 	AgeMs    float64 `json:"age_ms,omitempty" doc:"The group's lag or the transaction's age, if known"`
+	Setting  string  `json:"setting,omitempty" doc:"With batching: the consumer's parameters that ask for it"`
 	Summary  string  `json:"summary" doc:"What was found, for people"`
 	Remedy   string  `json:"remedy" doc:"What to do about it, for people"`
 }
@@ -55,6 +60,14 @@ func (c *WaitCounters) Restrict(show func(waits.Subject) (waits.Subject, bool)) 
 		_, visible := show(n.Subject)
 		return !visible || (n.Count == 0 && !n.Active)
 	})
+	sends := c.Sends[:0]
+	for _, s := range c.Sends {
+		if subject, visible := show(s.Subject); visible {
+			s.Subject = subject
+			sends = append(sends, s)
+		}
+	}
+	c.Sends = sends
 	held := c.Held[:0]
 	for _, h := range c.Held {
 		if subject, visible := show(h.Subject); visible {
@@ -77,6 +90,7 @@ func (v *interval) addWaits(before, after *WaitCounters) {
 	v.reportsWaits = true
 	v.waitsAreComplete = !v.leads || after.Samples-before.Samples >= minSamples
 	v.addCountedWaits(before.Counts, after.Counts)
+	v.addSendWaits(before.Sends, after.Sends)
 	for i, delays := range after.EventLoops {
 		if i < len(before.EventLoops) {
 			delays = since(delays, before.EventLoops[i])
@@ -126,7 +140,10 @@ func (e *evidence) listWaits() []Wait {
 		list = append(list, v.waits...)
 	}
 	slices.SortStableFunc(list, func(a, b Wait) int { return compareRanks(a.Subject, b.Subject) })
-	return list
+	// A crowd of clients must not displace the other waits.
+	sends := e.slowSends()
+	first := min(len(sends), maxLeadingSendWaits)
+	return slices.Concat(sends[:first], list, sends[first:])
 }
 
 // waitsAreComplete reports whether every node has looked for waits.

@@ -48,6 +48,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
 		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report, CutOff: relay.isCutOff,
+		SendWaits: &b.source.diagnostics.sendWaits,
 		LatencySource: httpapi.LatencySource{
 			Counters: b.source.latencyCounters, Registry: b.source.Registry, Waits: newWaitSource(b.source, b.access),
 		},

@@ -14,18 +14,20 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/stalls"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
 // diagnostics implements admin.Diagnostics.
 type diagnostics struct {
-	config   *config.Config
-	peers    func() []config.Peer // as last reloaded
-	latency  *stat.Latency
-	cpu      *cputime.Meter
-	recorder stalls.Recorder
-	logs     *logqueue.Queue
+	config    *config.Config
+	peers     func() []config.Peer // as last reloaded
+	latency   *stat.Latency
+	sendWaits sendwait.Table
+	cpu       *cputime.Meter
+	recorder  stalls.Recorder
+	logs      *logqueue.Queue
 }
 
 // watch reports slow commits and disk stalls until ctx ends.

@@ -35,6 +35,7 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 		Queues:       sharequeue.New(b.dialForShareGroup, b.source.memory.gateways),
 		Memory:       b.source.memory.Pool,
 		Sockets:      b.source.memory.sockets,
+		SendWaits:    &b.source.diagnostics.sendWaits,
 		Headroom:     b.source.memory.headroom.Gate,
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}

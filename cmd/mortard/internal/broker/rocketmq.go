@@ -49,6 +49,7 @@ func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable, Now: b.source.now,
 		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure.Server(), TLSOptional: c.TLSOptional, Logger: b.log,
 		Memory: b.source.memory.gateways, Sockets: b.source.memory.sockets, Headroom: b.source.memory.headroom.Gate,
+		SendWaits: &b.source.diagnostics.sendWaits,
 	}
 	if b.node != nil {
 		relay := &relayCheck{source: b.source, secure: secure}

@@ -127,6 +127,7 @@ func (b *broker) start(ctx context.Context) error {
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
 		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil, Memory: b.source.memory.Pool,
 		Sockets: b.source.memory.sockets, Headroom: b.source.memory.headroom.Gate, Leaders: b.source.leaderFeed(),
+		SendWaits: &b.source.diagnostics.sendWaits,
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

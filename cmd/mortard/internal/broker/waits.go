@@ -25,6 +25,7 @@ type waitSource struct {
 func newWaitSource(s *source, users *access.Controller) *waitSource {
 	w := &waitSource{source: s, access: users}
 	w.Watcher = waitwatch.New(w, func() time.Duration { return time.Since(s.began) })
+	w.SendWaits = &s.diagnostics.sendWaits
 	return w
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
@@ -63,6 +64,8 @@ type Options struct {
 	// Latency and LatencySource provide /latency. Latency also adds the publish latency to the history.
 	Latency       *stat.Latency
 	LatencySource LatencySource
+	// SendWaits receives the times for which ready messages wait to be written. It may be nil.
+	SendWaits *sendwait.Table
 }
 
 // API is the handler for Prefix.

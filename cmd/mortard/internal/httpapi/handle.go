@@ -47,6 +47,9 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 			return
 		}
 		next(huma.WithValue(ctx, chargesKey{}, held))
+		if held.onWritten != nil {
+			held.onWritten()
+		}
 	}
 	op := huma.Operation{
 		OperationID: id, Method: method, Path: path, Summary: summary,

@@ -33,6 +33,8 @@ type charges struct {
 	request, response int
 	// hasWholeBody is set if reserve has read the body to its end.
 	hasWholeBody bool
+	// onWritten, if set, is called once the response is written.
+	onWritten func()
 }
 
 type chargesKey struct{}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -60,7 +62,8 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err := s.Account.Ready(waiting); err != nil {
 		return out, err
 	}
-	messages, err := gather(ctx, k, in.Max, time.Until(until))
+	timer := a.opts.SendWaits.NewResponse()
+	messages, err := gather(ctx, k, in.Max, time.Until(until), timer)
 	if err != nil {
 		gateway.Release(messages)
 		return out, err
@@ -87,18 +90,39 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 			handle, m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven, content,
 		})
 	}
+	a.recordSendWait(ctx, timer, in.Max)
 	return out, nil
+}
+
+// recordSendWait arranges for a receive's timer, which may be nil, to be recorded once the response is written.
+func (a *API) recordSendWait(ctx context.Context, timer *sendwait.Response, most int) {
+	if timer.IsEmpty() {
+		return
+	}
+	who := callerOf(ctx)
+	consumer := sendwait.Consumer{User: who.User(), Client: protocol.CleanClientName(who.userAgent)}
+	if most > 1 {
+		consumer.Setting = fmt.Sprintf("max=%d", most)
+	}
+	timer.Blame(sendwait.Batching)
+	chargesOf(ctx).onWritten = func() {
+		timer.Blame(sendwait.Connection)
+		timer.Record(a.opts.SendWaits, consumer)
+	}
 }
 
 // gather takes up to most messages. It waits for the first one, and gatherTime for each further one. With an error the
 // messages are still the caller's to end.
-func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duration) ([]*client.Message, error) {
+func gather(
+	ctx context.Context, k *client.Consumer, most int, wait time.Duration, timer *sendwait.Response,
+) ([]*client.Message, error) {
 	messages, n := make([]*client.Message, most), 0
 	var firstAt time.Time
 	for size := 0; n < most && size < maxPageBytes; wait = gatherTime {
 		bounded, cancel := context.WithTimeout(ctx, wait)
 		got, err := k.Receive(bounded, messages[n:])
 		cancel()
+		gateway.StartTimer(timer, k.Topic().Name, messages[n:n+got])
 		for _, m := range messages[n : n+got] {
 			size += sizeOf(m.Key, m.Value, m.Properties())
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 )
 
 const (
@@ -94,17 +95,19 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 }
 
 // poll waits for up to most messages until ctx ends. An error means that the membership has ended.
-func (k *consumer) poll(ctx context.Context, most int) ([]*client.Message, error) {
+func (k *consumer) poll(ctx context.Context, most int, timer *sendwait.Response) ([]*client.Message, error) {
 	messages := make([]*client.Message, most)
 	n, err := k.member.Receive(ctx, messages)
 	if err != nil && ctx.Err() == nil {
 		return nil, err
 	}
+	gateway.StartTimer(timer, k.key.Topic, messages[:n])
 	if n > 0 && n < most { // one call returns messages of only one partition
 		ctx, cancel := context.WithTimeout(ctx, gatherTime)
 		defer cancel()
 		for more := n; more > 0 && n < most; n += more {
 			more, _ = k.member.Receive(ctx, messages[n:]) // the next poll reports an error
+			gateway.StartTimer(timer, k.key.Topic, messages[n:n+more])
 		}
 	}
 	return messages[:n], nil

@@ -3,6 +3,7 @@ package rocketmq
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
@@ -39,6 +42,7 @@ type receiver struct {
 	lookups   *gateway.Pool[struct{}]
 	byID      sync.Map // of the open consumers
 	counters  *counters
+	sendWaits *sendwait.Table // may be nil
 }
 
 func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.Pool[struct{}], n *counters) *receiver {
@@ -181,7 +185,9 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		k.dropUseless()
 		return err
 	}
-	messages, err := k.poll(ctx, most)
+	timer := r.sendWaits.NewResponse()
+	messages, err := k.poll(ctx, most, timer)
+	timer.Blame(sendwait.Batching)
 	if err != nil {
 		s.End(err)
 		return explainTopic(p.key.Topic, err)
@@ -217,6 +223,13 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		return err
 	}
 	r.counters.delivered.Add(uint64(len(out)))
+	if len(out) > 0 && !timer.IsEmpty() {
+		timer.Blame(sendwait.Connection)
+		timer.Record(r.sendWaits, sendwait.Consumer{
+			User: c.User(), Client: protocol.CleanClientName(c.clientID),
+			Setting: fmt.Sprintf("batch_size=%d", p.batchSize),
+		})
+	}
 	return nil
 }
 

@@ -31,6 +31,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 )
 
@@ -67,6 +68,8 @@ type Options struct {
 	Headroom *headroom.Gate
 	// Sockets bounds the kernel's buffers of the connections. It may be nil.
 	Sockets *sockmem.Limiter
+	// SendWaits receives the times for which ready messages wait to be written. It may be nil.
+	SendWaits *sendwait.Table
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error
 	// Leaderless reports whether this node knows no leader. CutOff reports whether, in addition, Dial cannot reach one
@@ -147,6 +150,7 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters, o.Now}
 	recaller := &recaller{lookups, o.Now}
 	receiver := newReceiver(stopping, s.gateway, lookups, &s.counters)
+	receiver.sendWaits = o.SendWaits
 	s.receiver = receiver
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
 	return map[string]handler{

@@ -94,7 +94,7 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 			return dst, nil
 		}
 	}
-	messages, err := w.gather(ctx, most)
+	messages, firstAt, err := w.gather(ctx, most)
 	defer clear(messages)
 	n, start := w.session.Account.Hold(len(messages)), len(dst)
 	gateway.Release(messages[n:])
@@ -103,19 +103,20 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 	for i, m := range messages[:n] {
 		r := &dst[start+i]
 		clienthook.Stored(m, &r.Stored)
-		r.Partition, r.Attempt, r.Delivery = m.Partition, m.Attempt, m
+		r.Partition, r.Attempt, r.Delivery, r.ReceivedAt = m.Partition, m.Attempt, m, firstAt
 		size += len(r.Key) + len(r.Value) + len(r.Headers)
 	}
 	w.ahead.received(n, size)
 	return dst, err
 }
 
-func (w *worker) gather(ctx context.Context, most int) ([]*client.Message, error) {
+func (w *worker) gather(ctx context.Context, most int) (_ []*client.Message, firstAt time.Time, _ error) {
 	w.received = slices.Grow(w.received[:0], most)[:most]
 	n, err := w.session.Value.Receive(ctx, w.received)
 	if err != nil && ctx.Err() == nil {
-		return nil, err
+		return nil, firstAt, err
 	}
+	firstAt = time.Now()
 	if n > 0 && n < most { // one call returns messages of only one partition
 		ctx, cancel := context.WithTimeout(context.Background(), gatherTime)
 		defer cancel()
@@ -123,7 +124,7 @@ func (w *worker) gather(ctx context.Context, most int) ([]*client.Message, error
 			more, _ = w.session.Value.Receive(ctx, w.received[n:]) // the next call reports an error
 		}
 	}
-	return w.received[:n], nil
+	return w.received[:n], firstAt, nil
 }
 
 func (w *worker) SetLimited(limited bool) { w.ahead.setLimited(limited) }

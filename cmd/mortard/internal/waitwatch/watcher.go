@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 )
@@ -39,6 +40,9 @@ type Source interface {
 
 // Watcher samples a Source. Any goroutine may use it.
 type Watcher struct {
+	// SendWaits is the table that the listeners fill during a watch. It may be nil. Set it before the first watch.
+	SendWaits *sendwait.Table
+
 	source Source
 	// now returns the uptime of the process.
 	now func() time.Duration
@@ -58,6 +62,7 @@ func New(source Source, uptime func() time.Duration) *Watcher {
 
 // Watch keeps sampling for at least d, or until ctx ends. All callers share the samples.
 func (w *Watcher) Watch(ctx context.Context, d time.Duration) {
+	w.SendWaits.Watch(d)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.until = max(w.until, w.now()+d)
@@ -75,6 +80,7 @@ func (w *Watcher) Results(since time.Duration) diagnosis.WaitCounters {
 	c := diagnosis.WaitCounters{
 		Samples: w.completeSamples,
 		Counts:  []waits.WaitCount{{Subject: waits.Subject{Kind: waits.DedupLimit}, Count: w.refusedIDs}},
+		Sends:   w.SendWaits.Counts(),
 	}
 	if since > 0 {
 		c.Held = w.peaks.longestSince(since)
@@ -153,7 +159,10 @@ func (w *Watcher) addKafkaGroups(ctx context.Context, s *series, sample *waits.S
 		if err != nil {
 			return err
 		}
+		native := len(sample.Held)
 		partitions := s.kafka.observe(groups, sample, began, w.now())
+		kept := excuseHeldConsumers(sample.Held[native:], groups, w.SendWaits.Counts())
+		sample.Held = sample.Held[:native+len(kept)]
 		s.nextKafkaAt = w.now() + kafkaGap + time.Duration(partitions)*kafkaGapPerPartition
 	}
 	s.kafka.nameBlockedGroups(sample)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -36,13 +37,17 @@ type fetchRequest struct {
 	queueAdmin    queueAdmin
 	response      *responseBuilder
 	reserveBuffer func(bytes int) []byte
+	sendTimer     *sendwait.Response
 }
 
 // Fetch serves ShareFetch. It calls reserve to get the memory for the records. reserve returns an empty buffer that is
-// valid until the response is written, or nil if there is not enough memory.
-func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) []byte) kmsg.Response {
+// valid until the response is written, or nil if there is not enough memory. The records are added to timer, which may
+// be nil.
+func (co *Coordinator) Fetch(
+	c *api.Call, req *kmsg.ShareFetchRequest, timer *sendwait.Response, reserve func(bytes int) []byte,
+) kmsg.Response {
 	f := fetchRequest{sessionRequest: sessionRequest{co: co, call: c}, req: req,
-		response: newResponse(), reserveBuffer: reserve}
+		response: newResponse(), reserveBuffer: reserve, sendTimer: timer}
 	resp := kmsg.NewPtrShareFetchResponse()
 	r := f.lockSession()
 	if r.code == 0 {
@@ -119,7 +124,9 @@ func (f *fetchRequest) serve() (r refusal) {
 	if f.req.ShareSessionEpoch != closingEpoch && f.req.MaxRecords > 0 {
 		r = f.acquireRecords()
 	}
+	f.sendTimer.Blame(sendwait.Batching)
 	confirm()
+	f.sendTimer.Blame(sendwait.Acknowledgements)
 	s.leaveUnneededQueues()
 	if s.ctx.Err() != nil {
 		return errNoSession
@@ -331,7 +338,18 @@ func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 		if len(h.records) > 0 {
 			h.codecSampler.sampleIfDue(f.call.View.Engine, h.topic, h.records)
 			buf, h.lastSentAt = f.response.addRecords(buf, h), time.Now()
+			f.startTimer(h)
 			h.locks.acquire(h.records, h.lockTimeout)
 		}
+	}
+}
+
+func (f *fetchRequest) startTimer(h *topicRecords) {
+	if f.sendTimer == nil {
+		return
+	}
+	for i := range h.records {
+		r := &h.records[i]
+		f.sendTimer.AddIfFresh(h.topic.Name, r.Attempt, time.UnixMilli(r.StoredAtMs), r.ReceivedAt)
 	}
 }

@@ -11,6 +11,7 @@ var latencyTypes = map[string]goType{
 	"diagnosis.Wait":         {about: "Something that held or refused messages in the interval"},
 	"diagnosis.WaitCounters": {about: "What a node knows of the waits that no latency histogram shows"},
 	"diagnosis.HeldMessages": {about: "The longest wait of a group's messages for one reason"},
+	"sendwait.SendCount":     {about: "How long a client's messages waited to be written to its socket, for one reason"},
 	"waits.WaitCount":        {about: "The waits or refusals of one kind since the process started"},
 
 	"diagnosis.LatencyWarning":    {about: "A problem of a node, whether or not it delays clients"},

@@ -1,0 +1,35 @@
+package waitwatch
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits"
+)
+
+func TestExcuseHeldConsumers_OnlyForTheirOwnWait(t *testing.T) {
+	groups := []stat.KafkaGroup{
+		{Group: "batches", Members: []stat.KafkaMember{{ClientID: "batcher"}}},
+		{Group: "slow", Members: []stat.KafkaMember{{ClientID: "other"}}},
+	}
+	unsent := []sendwait.SendCount{{Subject: waits.Subject{Topic: "orders", Name: "batcher"}, UnsentUs: 2e6}}
+	for _, c := range []struct {
+		kind         waits.Kind
+		topic, group string
+		waited       time.Duration
+		excused      bool
+	}{
+		{waits.Consumers, "orders", "batches", 2 * time.Second, true},
+		{waits.Consumers, "orders", "batches", 9 * time.Second, false},
+		{waits.Consumers, "orders", "slow", 2 * time.Second, false},
+		{waits.Consumers, "events", "batches", 2 * time.Second, false},
+		{waits.Rebalancing, "orders", "batches", 2 * time.Second, false},
+	} {
+		held := waits.Held{Subject: waits.Subject{Kind: c.kind, Topic: c.topic, Group: c.group}, Overdue: c.waited}
+		if kept := excuseHeldConsumers([]waits.Held{held}, groups, unsent); (len(kept) == 0) != c.excused {
+			t.Errorf("%+v: kept %+v", c, kept)
+		}
+	}
+}
