@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -41,21 +42,25 @@ func (b benchCommand) expect(code int, flags string, wants ...string) {
 	b.t.Logf("%s\n%s%s", flags, stderr, stdout)
 }
 
-// interrupt sends SIGINT to a run that has published to all of its partitions.
-func (b benchCommand) interrupt(admin *kadm.Client) {
-	const topic = "bench.interrupted"
+// interrupt sends SIGINT to a run that has published to all of its partitions. Each of rows must match a line.
+func (b benchCommand) interrupt(admin *kadm.Client, topic, flags string, rows ...string) {
 	var said strings.Builder
 	cmd := exec.CommandContext(longContext(b.t), site.Program(b.t, "mortarmq"),
-		b.args("--rate 100 --size 16KiB --duration 2m --consume --topic "+topic)...)
+		b.args(flags+" --topic "+topic)...)
 	cmd.Stdout, cmd.Stderr = &said, &said
 	check(b.t, cmd.Start())
 	await.True(b.t, "the last partition has messages", func() bool {
 		ends, _ := admin.ListEndOffsets(b.t.Context(), topic) // it fails until the topic exists
-		return ends[topic][3].Offset > 1
+		return ends[topic][3].Offset > 8                      // beyond a first turn, which may not have been acknowledged
 	})
 	check(b.t, cmd.Process.Signal(os.Interrupt))
 	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 || !strings.Contains(said.String(), "interrupted") {
 		b.t.Errorf("after SIGINT: %v\n%s", err, &said)
+	}
+	for _, row := range rows {
+		if !regexp.MustCompile(`(?m)^` + row).MatchString(said.String()) {
+			b.t.Errorf("after SIGINT, no line matches %q:\n%s", row, &said)
+		}
 	}
 }
 
@@ -82,7 +87,14 @@ func checkBench(t *testing.T, addrs, flushing string) {
 	b.expect(2, "--topic "+foreign, "already exists")
 	b.expect(4, "--kafka-config retention.ms=soon", "INVALID_CONFIG", "retention.ms")
 	b.expect(4, "--messages 1 --size 8KiB --kafka-config max.message.bytes=4096", "lower --size")
-	b.interrupt(admin)
+	b.expect(0, "--messages 20000 --kafka-config max.message.bytes=2048", "consume\t20000\t", "max.message.bytes=2048")
+	b.expect(0, "--messages 5 --size 4000 --kafka-config max.message.bytes=4096", "consume\t5\t")
+	b.expect(4, "--messages 1 --kafka-config cleanup.policy=compact", "cleanup.policy=delete")
+	const noneFailed = `\t\d+(\t[\d.]+){3}\t0\t`
+	b.interrupt(admin, "bench.paced", "--rate 1000 --size 16KiB --duration 2m --consume",
+		"publish"+noneFailed, "deliver"+noneFailed)
+	b.interrupt(admin, "bench.fast", "--messages 1000000000 --size 0 --kafka-config max.message.bytes=512",
+		`publish\t\d{1,9}\t`)
 
 	await.Until(t, "only the application's topic and group are left", func() error {
 		topics, topicsErr := admin.ListTopics(ctx)

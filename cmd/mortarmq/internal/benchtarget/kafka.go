@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/kafkalogin"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
@@ -35,8 +34,9 @@ type kafka struct {
 	admin *kgo.Client
 	topic Topic
 	// group is set from Consume until DeleteTopic.
-	group      string
-	conditions []string
+	group string
+	// confirmed is set by CreateTopic.
+	confirmed confirmed
 }
 
 // DialKafka connects to any broker with Kafka's protocol. It never sends the token that other commands share.
@@ -62,7 +62,7 @@ func (k *kafka) newClient(opts ...kgo.Opt) (*kgo.Client, error) {
 
 func (k *kafka) Name() string { return "Kafka protocol" }
 
-func (k *kafka) Conditions() []string { return k.conditions }
+func (k *kafka) Conditions() []string { return k.confirmed.describe(k.addrs, k.topic) }
 
 func (k *kafka) CreateTopic(ctx context.Context) (bool, error) {
 	const brokerDefault = -1
@@ -89,7 +89,7 @@ func (k *kafka) CreateTopic(ctx context.Context) (bool, error) {
 	case err != nil:
 		return false, fmt.Errorf("create topic %s: %w", k.topic.Name, err)
 	}
-	k.conditions = kafkaConditions(k.addrs, k.topic, created)
+	k.confirmed = confirm(ctx, k.admin, created)
 	return true, nil
 }
 
@@ -152,24 +152,6 @@ func responseError(code int16, message *string) error {
 		return fmt.Errorf("%w (%s)", err, *message)
 	}
 	return err
-}
-
-func (k *kafka) Explain(err error) error {
-	switch {
-	case err == nil || exit.HasCode(err):
-		return err
-	case errors.Is(err, context.Canceled):
-		return invocation.ErrInterrupted
-	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed):
-		return exit.Refusedf("%w; the login needs all rights on the topic, and on groups whose names start "+
-			"with the topic's; choose it with --topic", err)
-	case errors.Is(err, kerr.MessageTooLarge):
-		return exit.Refusedf("%w; lower --size, or raise max.message.bytes with --kafka-config", err)
-	case errors.As(err, new(*kerr.Error)):
-		return exit.With(exit.Refused, err)
-	default:
-		return exit.Unreachablef("%w; check the broker at %s, and the addresses that it advertises", err, k.addrs)
-	}
 }
 
 func (k *kafka) Close() { k.admin.Close() }

@@ -57,9 +57,12 @@ With --report, measure throughput, and then both latencies at rising rates until
 saturated. That slows down its other clients. The directory gets a web page with charts.
 
 With --kafka, use Kafka's protocol, against MortarMQ or any other broker. The producer is idempotent,
-has acks=all, and neither lingers nor compresses. Standard error and the report give the topic's
-settings, and say whether it flushes if the broker tells. The temporary group's name starts with the
-topic's. Only the --kafka flags apply to the connection. Repeat a run until a Java broker has warmed up.
+has acks=all, neither lingers nor compresses, and fits its batches to the topic's max.message.bytes.
+Standard error and the report give the topic's settings and whether it flushes, as the broker confirms
+them; the rest is "unknown". The temporary group's name starts with the topic's. Only the --kafka flags
+apply to the connection. Repeat a run until a Java broker has warmed up.
+
+An interrupted run prints its figures so far, without the messages in flight, and exits with 1.
 
 Columns: phase, messages, seconds, messages_per_s, mb_per_s. With --rate also: failed, p50_ms,
 p99_ms, p999_ms, max_ms.`,
@@ -133,10 +136,10 @@ func bench(ctx context.Context, inv *invocation.Invocation, t benchtarget.Target
 		return cmp.Or(err, invocation.PrintRows(inv, rows)) // the figures of a failed run matter most
 	default:
 		rows, err := onBenchTopic(ctx, inv, t, o, benchAtFullSpeed)
-		if err != nil {
+		if rows == nil || (err != nil && ctx.Err() == nil) {
 			return err
 		}
-		return invocation.PrintRows(inv, rows)
+		return cmp.Or(err, invocation.PrintRows(inv, rows))
 	}
 }
 
@@ -177,10 +180,15 @@ func createBenchTopic(ctx context.Context, t benchtarget.Target, o *benchOptions
 	return err
 }
 
+// benchAtFullSpeed returns a row for each phase that has begun, also with an error.
 func benchAtFullSpeed(ctx context.Context, t benchtarget.Target, o *benchOptions) ([]benchRow, error) {
-	published, err := benchPublish(ctx, t, o)
+	p, err := t.NewProducer(ctx, 0)
 	if err != nil {
 		return nil, err
+	}
+	published, err := benchPublish(ctx, p, o)
+	if err != nil {
+		return []benchRow{published}, err
 	}
 	consumed, err := benchConsume(ctx, t, o)
 	return []benchRow{published, consumed}, err
@@ -201,14 +209,18 @@ func cancelOnError(cancel context.CancelCauseFunc) func(client.Result, error) {
 	}
 }
 
-func benchPublish(ctx context.Context, t benchtarget.Target, o *benchOptions) (benchRow, error) {
-	p, err := t.NewProducer(ctx, 0)
-	if err != nil {
-		return benchRow{}, err
-	}
+// benchPublish closes p. Its row counts the messages that were acknowledged.
+func benchPublish(ctx context.Context, p benchtarget.Producer, o *benchOptions) (_ benchRow, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	onResult := cancelOnError(cancel)
+	var acknowledged atomic.Uint64
+	onResult := func(_ client.Result, err error) {
+		if err != nil {
+			cancel(err)
+		} else {
+			acknowledged.Add(1)
+		}
+	}
 	start := time.Now()
 	value := make([]byte, o.size)
 	for range o.messages {
@@ -219,14 +231,17 @@ func benchPublish(ctx context.Context, t benchtarget.Target, o *benchOptions) (b
 	if err == nil {
 		err = p.Flush(ctx)
 	}
-	took := time.Since(start)
+	took, soFar := max(time.Since(start), 1), acknowledged.Load()
 	if closeErr := flush(ctx, p); err == nil {
 		err = closeErr
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
-	return newBenchRow("publish", uint64(o.messages), o.size, took), err
+	if err != nil {
+		return newBenchRow("publish", soFar, o.size, took), err
+	}
+	return newBenchRow("publish", uint64(o.messages), o.size, took), nil
 }
 
 // benchConsume does not time joining the group, which Kafka delays by seconds.
@@ -235,6 +250,8 @@ func benchConsume(ctx context.Context, t benchtarget.Target, o *benchOptions) (b
 	defer cancel()
 	var start, end time.Time
 	var received atomic.Int64
+	stoppedAt := make(chan time.Time, 1) // leaving the group is not timed either
+	context.AfterFunc(ctx, func() { stoppedAt <- time.Now() })
 	err := t.Consume(ctx, benchtarget.Handler{
 		Backlog: true,
 		Joined:  func() { start = time.Now() },
@@ -245,8 +262,14 @@ func benchConsume(ctx context.Context, t benchtarget.Target, o *benchOptions) (b
 			}
 		},
 	})
-	if got := received.Load(); err == nil && got < int64(o.messages) {
-		err = fmt.Errorf("received %d of %d messages: %w", got, o.messages, context.Canceled)
+	cancel()
+	got := min(received.Load(), int64(o.messages))
+	if got < int64(o.messages) {
+		err = cmp.Or(err, fmt.Errorf("received %d of %d messages: %w", got, o.messages, context.Canceled))
+		end = start
+		if got > 0 {
+			end = <-stoppedAt
+		}
 	}
-	return newBenchRow("consume", uint64(o.messages), o.size, max(end.Sub(start), 1)), err
+	return newBenchRow("consume", uint64(got), o.size, max(end.Sub(start), 1)), err
 }

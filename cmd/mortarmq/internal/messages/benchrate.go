@@ -60,7 +60,9 @@ type rateRun struct {
 	mu       sync.Mutex
 	latency  *hdrhistogram.Histogram // of the messages that did not fail, in microseconds
 	outcomes uint64
-	failure  error // the first
+	// abandoned counts the outcomes of messages that were in flight at an interrupt. They have not failed.
+	abandoned uint64
+	failure   error // the first
 }
 
 func newRateRun(o *benchOptions, phase string) *rateRun {
@@ -94,8 +96,11 @@ func benchAtRate(ctx context.Context, t benchtarget.Target, o *benchOptions) (ro
 		receiver.begin(published.start)
 	}
 	row, err := published.finish(ctx, func(ctx context.Context) error { return published.send(ctx, p.SendFunc, sleep) })
-	if receiver == nil || err != nil {
+	if receiver == nil {
 		return []rateRow{row}, err
+	}
+	if err != nil {
+		return []rateRow{row, receiver.run.rowSoFar()}, err
 	}
 	delivered, err := receiver.run.finish(ctx, receiver.wait)
 	return []rateRow{row, delivered}, err
@@ -106,12 +111,12 @@ func (r *rateRun) finish(ctx context.Context, wait func(context.Context) error) 
 	running, cancel := context.WithDeadline(ctx, r.start.Add(r.o.duration+benchGrace))
 	defer cancel()
 	err := wait(running)
+	if ctx.Err() != nil {
+		return r.rowSoFar(), ctx.Err()
+	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if ctx.Err() != nil { // an interrupted run reports what it has
-		return r.row(r.outcomes, time.Since(r.start)), ctx.Err()
-	}
 	row := r.row(r.count, max(time.Since(r.start), r.o.duration))
 	switch err = cmp.Or(r.failure, err); {
 	case row.Failed == 0:
@@ -123,6 +128,13 @@ func (r *rateRun) finish(ctx context.Context, wait func(context.Context) error) 
 	default:
 		return row, fmt.Errorf("%d of %d messages failed: %w", row.Failed, r.count, err)
 	}
+}
+
+// rowSoFar reports on a run that has ended early. It leaves out the messages that were still on their way.
+func (r *rateRun) rowSoFar() rateRow {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.row(r.outcomes-r.abandoned, time.Since(r.start))
 }
 
 // send publishes each message when it is due, and never early, unlike a pacer.
@@ -162,6 +174,9 @@ func (r *rateRun) record(res client.Result, err error) {
 	took := -r.until(res.Tag)
 	if err == nil {
 		err = r.latency.RecordValue(took.Microseconds())
+	}
+	if errors.Is(err, context.Canceled) {
+		r.abandoned++
 	}
 	r.failure = cmp.Or(r.failure, err)
 	r.outcomes++

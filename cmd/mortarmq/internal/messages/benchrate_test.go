@@ -49,6 +49,16 @@ func TestPublishAtRate_CountsFromTheDueTime(t *testing.T) {
 			}
 			return nil
 		}, 2000, 0, 2000, 0, "canceled"},
+		{"interrupted with a message in flight, after a refusal", func(n uint64, interrupt func()) error {
+			switch n {
+			case 5:
+				return errors.New("disk full")
+			case 1999:
+				interrupt()
+				return context.Canceled
+			}
+			return nil
+		}, 1998, 1, 2000, 0, "canceled"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, interrupt := context.WithCancel(t.Context())

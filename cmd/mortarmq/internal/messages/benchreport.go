@@ -25,7 +25,7 @@ func benchReport(ctx context.Context, inv *invocation.Invocation, t benchtarget.
 		return exit.Usagef("--report: %v", err)
 	}
 	fastest, err := onBenchTopic(ctx, inv, t, o, benchAtFullSpeed)
-	if err != nil {
+	if fastest == nil || (err != nil && ctx.Err() == nil) {
 		return err
 	}
 	throughput := benchreport.Table{Title: "Throughput", Columns: []string{"Phase", "msgs/s", "MB/s"}}
@@ -33,7 +33,11 @@ func benchReport(ctx context.Context, inv *invocation.Invocation, t benchtarget.
 		throughput.Rows = append(throughput.Rows,
 			[]string{row.Phase, benchreport.Number(toFloat(row.PerS)), benchreport.Number(toFloat(row.MBPerS))})
 	}
-	rows, points, err := benchRisingRates(ctx, inv, t, *o, toFloat(fastest[0].PerS))
+	var rows []rateRow
+	var points []benchreport.Point
+	if err == nil {
+		rows, points, err = benchRisingRates(ctx, inv, t, *o, toFloat(fastest[0].PerS))
+	}
 	report := &benchreport.Report{
 		About:  fmt.Sprintf("mortarmq bench, messages of %d bytes, %s", o.size, time.Now().Format(time.RFC3339)),
 		Tables: []benchreport.Table{throughput, benchreport.LatencyTable(points)}, Charts: benchreport.Charts(points)}
@@ -58,7 +62,7 @@ func incompleteNote(err error) string {
 	case err == nil:
 		return ""
 	case errors.Is(err, invocation.ErrInterrupted):
-		return "INTERRUPTED: the last rate may be incomplete, and higher rates were not measured.\n"
+		return "INTERRUPTED: the last measurement may be incomplete, and higher rates were not measured.\n"
 	}
 	return fmt.Sprintf("INCOMPLETE: the run ended early: %v\n", err)
 }
