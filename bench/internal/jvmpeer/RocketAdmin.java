@@ -7,7 +7,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
  * Creates what its arguments name, once the broker is up: topic,NAME,MESSAGE_TYPE,QUEUES or
- * group,NAME,ORDERED,ATTEMPTS. Such a group retries every second.
+ * group,NAME,ORDERED,ATTEMPTS. Such a group retries every second. It fails unless the broker reports SYNC_FLUSH.
  */
 public class RocketAdmin {
     static final String BROKER = "127.0.0.1:10911";
@@ -27,6 +27,11 @@ public class RocketAdmin {
                 }
                 Thread.sleep(200);
             }
+        }
+        String flushing = admin.getBrokerConfig(BROKER).getProperty("flushDiskType");
+        if (!"SYNC_FLUSH".equals(flushing)) {
+            System.err.println("the broker has flushDiskType=" + flushing + " instead of SYNC_FLUSH");
+            Runtime.getRuntime().halt(1);
         }
         Runtime.getRuntime().halt(0);
     }

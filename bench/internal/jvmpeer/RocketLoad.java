@@ -29,7 +29,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
  * Runs the jobs of the Go package load through RocketMQ's Java client. It reads one request per line:
  *
  * <pre>
- * await
+ * await FLUSH_DISK_TYPE
  * create TOPIC QUEUES
  * KIND TOPIC GROUP SIZE COUNT RATE LEAD_IN DURATION
  * </pre>
@@ -74,7 +74,8 @@ public class RocketLoad {
 
     String run(String[] w) throws Exception {
         if (w[0].equals("await")) {
-            return create("ready", 1);
+            create("ready", 1);
+            return confirm("flushDiskType", w[1]);
         }
         if (w[0].equals("create")) {
             return create(w[1], Integer.parseInt(w[2]));
@@ -88,6 +89,15 @@ public class RocketLoad {
             case "drain" -> drain(job);
             default -> throw new IllegalArgumentException("unknown request " + w[0]);
         };
+    }
+
+    /** Fails unless the broker reports a setting's value. It ignores a setting or a value that it does not know. */
+    String confirm(String name, String wanted) throws Exception {
+        String actual = admin.getBrokerConfig(BROKER).getProperty(name);
+        if (!wanted.equals(actual)) {
+            throw new IllegalStateException("the broker has " + name + "=" + actual + " instead of " + wanted);
+        }
+        return "";
     }
 
     /** Retries until the name server knows the topic: the broker may be starting, or may have been suspended. */

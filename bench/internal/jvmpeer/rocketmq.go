@@ -59,7 +59,7 @@ func StartRocketMQ(ctx context.Context, o Options, flush bool) (*RocketMQ, error
 	r := &RocketMQ{driver: driver{processes: newProcesses(o.Log)}}
 	err := r.startAll(o, flush)
 	if err == nil {
-		_, err = r.call(ctx, "await")
+		_, err = r.call(ctx, "await", flushDiskType(flush))
 	}
 	if err != nil {
 		r.Kill()
@@ -108,14 +108,17 @@ func (r *RocketMQ) startAll(o Options, flush bool) error {
 	return r.drive("RocketMQ's client", client)
 }
 
+func flushDiskType(flush bool) string {
+	if flush {
+		return "SYNC_FLUSH"
+	}
+	return "ASYNC_FLUSH"
+}
+
 func writeRocketFiles(dir string, flush bool) error {
 	host, err := os.Hostname()
 	if err != nil {
 		return err
-	}
-	mode := "ASYNC_FLUSH"
-	if flush {
-		mode = "SYNC_FLUSH"
 	}
 	return errors.Join(
 		writeLines(filepath.Join(dir, "hosts"), "127.0.0.1 localhost "+host),
@@ -125,7 +128,7 @@ func writeRocketFiles(dir string, flush bool) error {
 			`<target>System.err</target><encoder><pattern>%d %p %.-200m%nopex%n</pattern></encoder></appender>`,
 			`<root level="ERROR"><appender-ref ref="log"/></root></configuration>`),
 		writeLines(filepath.Join(dir, "broker.conf"),
-			"brokerName=bench", "brokerIP1=127.0.0.1", "listenPort=10911", "flushDiskType="+mode,
+			"brokerName=bench", "brokerIP1=127.0.0.1", "listenPort=10911", "flushDiskType="+flushDiskType(flush),
 			"storePathRootDir="+filepath.Join(dir, "store"), "registerNameServerPeriod=10000",
 			// The defaults end a pull at 32 messages, and refuse a publish that has waited for 200 ms.
 			"maxTransferCountOnMessageInMemory=16384", "maxTransferBytesOnMessageInMemory=4194304",

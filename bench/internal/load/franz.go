@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -110,7 +111,25 @@ func (f franz) createTopic(ctx context.Context, c *kgo.Client, t Topic) error {
 	if err != nil {
 		return err
 	}
-	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+	if err := kerr.ErrorForCode(resp.Topics[0].ErrorCode); err != nil {
+		return err
+	}
+	return checkConfirmed(f.Configs, resp.Topics[0].Configs)
+}
+
+// checkConfirmed fails unless the broker reports each requested config. The results are published under those
+// conditions, and a broker may accept a config that it ignores.
+func checkConfirmed(requested map[string]string, reported []kmsg.CreateTopicsResponseTopicConfig) error {
+	for name, wanted := range requested {
+		i := slices.IndexFunc(reported, func(c kmsg.CreateTopicsResponseTopicConfig) bool { return c.Name == name })
+		if i < 0 || reported[i].Value == nil {
+			return fmt.Errorf("the broker did not confirm %s=%s", name, wanted)
+		}
+		if actual := *reported[i].Value; actual != wanted {
+			return fmt.Errorf("the broker has %s=%s instead of %s", name, actual, wanted)
+		}
+	}
+	return nil
 }
 
 func growTopic(ctx context.Context, c *kgo.Client, t Topic) error {
