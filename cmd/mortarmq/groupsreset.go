@@ -41,9 +41,9 @@ func groupsReset(inv *invocation.Invocation) *cobra.Command {
 		Long: `Move a consumer group to another position in its topic, discarding its in-flight and retry state.
 A group with members is only moved with --force.
 
-A Kafka group is moved if no native group has the name, or with --kafka. That uses the admin port, and its
-consumers must be stopped. Its from and to are committed offsets (-1 if none); offset N is sequence N + 1.
-A share group is moved like any work queue.
+A Kafka group is moved if no native group has the name, or with --kafka. That uses the admin port. All its
+consumers must be stopped, even those of other topics, and even with --force. Its from and to are committed
+offsets (-1 if none); offset N is sequence N + 1. A share group is moved like any work queue.
 
 The position is earliest, latest, the sequence of the next message to read, or a time, which selects
 the first message stored at or after it. A partition without that position moves to its nearest end.
@@ -64,7 +64,7 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 	f.StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	f.StringVar(&to, "to", "", "new position: earliest, latest, a sequence or a time (required)")
 	f.IntVarP(&partition, "partition", "p", -1, "move only this partition")
-	f.BoolVar(&force, "force", false, "move the group even if it has members")
+	f.BoolVar(&force, "force", false, "move a native group or work queue even if it has members")
 	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
 	f.BoolVar(&dropDelayed, "drop-delayed", false, "also skip the delayed messages before the new position")
 	f.BoolVar(&kafka, "kafka", false, "move the Kafka group of this name, even if there is also a native one")
@@ -179,10 +179,12 @@ func groupsDelete(inv *invocation.Invocation) *cobra.Command {
 		Short: "Delete a consumer group",
 		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept.
 
-With --kafka, delete a Kafka group's offsets or work queue in the topic. Without --topic that deletes the
-whole Kafka group. It uses the admin port, and the group's consumers must be stopped.
-
 A group with members is only deleted with --force. The check for members uses the admin port.
+
+With --kafka, delete a Kafka group's offsets in the topic, through the admin port. No member may subscribe
+to that topic, but they may keep reading others. Without --topic, or if it is the group's only topic, the
+whole Kafka group is deleted, and all its consumers must be stopped. --force overrides neither rule.
+With --topic, a share group's work queue is deleted like any other.
 
 Columns: result (deleted or not_found; both exit with 0).`,
 		Example: `  mortarmq groups delete billing --topic orders
@@ -192,7 +194,7 @@ Columns: result (deleted or not_found; both exit with 0).`,
 	}
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required without --kafka)")
 	c.Flags().BoolVar(&kafka, "kafka", false, "delete the Kafka group of this name")
-	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
+	c.Flags().BoolVar(&force, "force", false, "delete a native group or work queue even if it has members, ending their subscriptions")
 	cli.AcceptYes(c)
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

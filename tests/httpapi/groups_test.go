@@ -267,8 +267,17 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	s.api.ok("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest","create":true}`, "moves.0.from=-1")
 	s.cli("operator", remove+" --kafka --topic=", 2)
 	s.cli("operator", remove+" --topic "+kind, 0, "not_found", "add --kafka")
+
+	// A member of the second topic prevents everything but deleting the offsets in the first.
+	member = s.kafka(append(opts, kgo.ConsumerGroup(kind), kgo.ConsumeTopics(kind+"2"), kgo.DisableAutoCommit())...)
+	s.api.eventually("GET kafka-groups/"+kind+"?node=leader", "state=stable", "members.#=1")
+	s.cli("operator", reset+"latest --force", refused, "stop its consumers first")
+	s.cli("operator", remove+" --kafka --force --topic "+kind+"2", refused, "stop its consumers of that topic")
 	s.cli("operator", remove+" --kafka --topic "+kind, 0, "deleted")
 	s.api.ok("GET kafka-groups/"+kind+"?node=leader", "", "topics.#=1", "topics.0.topic="+kind+"2")
+	s.cli("operator", remove+" --kafka --force", refused, "stop its consumers first")
+	member.Close()
+	s.api.eventually("GET kafka-groups/"+kind+"?node=leader", "state=empty")
 	s.cli("operator", remove+" --kafka", 0, "deleted")
 	s.cli("operator", remove+" --kafka", 0, "not_found")
 }

@@ -70,8 +70,11 @@ func kafkaProblem(group string, code int16) error {
 	switch code {
 	case 0:
 		return nil
-	case kafkaNonEmptyGroup, kafkaUnknownMemberID, kafkaRebalanceInProgress, kafkaGroupSubscribedToTopic:
+	case kafkaNonEmptyGroup, kafkaUnknownMemberID, kafkaRebalanceInProgress:
 		return problem(http.StatusConflict, "Kafka group %q has members: stop its consumers first", group)
+	case kafkaGroupSubscribedToTopic:
+		return problem(http.StatusConflict,
+			"Kafka group %q has members that subscribe to the topic: stop its consumers of that topic first", group)
 	case kafkaGroupAuthorizationFailed, kafkaTopicAuthorizationFailed:
 		return problem(http.StatusForbidden, `this needs an "admin" grant for every topic of Kafka group %q`, group)
 	case kafkaGroupIDNotFound:

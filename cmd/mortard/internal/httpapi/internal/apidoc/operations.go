@@ -93,7 +93,8 @@ var usages = map[string]usage{
 
 	"get-kafka-group":      {tagGroups, anyGrant},
 	"delete-kafka-group":   {tagGroups, "Needs `admin` on all its topics. A share group loses its work queues." + idle},
-	"delete-kafka-offsets": {tagGroups, needsAdmin + " If that is its only topic, the group is deleted." + idle},
+	"delete-kafka-offsets": {tagGroups, needsAdmin + " It fails with 409 while a member subscribes to the topic. " +
+		"If that is the group's only topic, the group is deleted, and must have no members."},
 	"reset-kafka-group":    {tagGroups, needsAdmin + " Reset a share group as a work queue instead." + idle},
 
 	"receive": {tagConsuming, needsConsume + " It creates the group if necessary. " +
