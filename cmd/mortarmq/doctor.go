@@ -24,10 +24,10 @@ func doctorCommand(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "doctor [DIR]",
 		Short: "Check that this host is ready for a broker (Linux only)",
-		Long: `Check io_uring, the open-file limit, the CPU quota, the memory limit, and the file system, free space
-and flush latency of a data directory. It also names each fast path that the kernel or the file system
-lacks. Each problem comes with a remedy. Linux only; no broker is needed. With --admin on the command
-line, it also lists the memory budgets of that running broker.
+		Long: `Check io_uring, the open-file limit, the CPU quota, the memory limit, the sockets' receive buffers,
+and the file system, free space and flush latency of a data directory. It also names each fast path that
+the kernel or the file system lacks. Each problem comes with a remedy. Linux only; no broker is needed.
+With --admin on the command line, it also lists the memory budgets of that running broker.
 
 DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
 check writes to a temporary file of 800 KiB there for --duration. Meanwhile, host_pauses watches for

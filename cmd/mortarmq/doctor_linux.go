@@ -23,5 +23,6 @@ func examine(ctx context.Context, inv *invocation.Invocation, dir string, d time
 	if ctx.Err() != nil {
 		return nil, invocation.ErrInterrupted
 	}
-	return append(findings, doctor.JudgeMemoryLimit(memlimit.ReadHost(), volume.Prepared(dir))), nil
+	host, shards := memlimit.ReadHost(), volume.Prepared(dir)
+	return append(findings, doctor.JudgeMemoryLimit(host, shards), doctor.CheckReceiveBuffers(host, shards)), nil
 }

@@ -54,6 +54,8 @@ type Governor struct {
 	warned      bool
 	// consumersAtRisk is set while send queues hold memory that a larger heap would reclaim by disconnecting them.
 	consumersAtRisk bool
+	// exactSocketBytes is socketBytes before it is rounded to a step.
+	exactSocketBytes int64
 }
 
 // Govern applies a plan until ctx ends. It does not override GOMEMLIMIT or GOGC.

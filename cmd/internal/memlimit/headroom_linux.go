@@ -78,7 +78,7 @@ func (m *HeadroomMeter) measure() headroom.Measurement {
 	plan := m.governor.Plan()
 	measured := plan.headroom(state, residentOffHeapBytes())
 	if plan.host.Cgroup < plan.host.Installed {
-		measured.UnoccupiedBytes = plan.host.Cgroup/100*minUsablePercent - ResidentBytes()
+		measured.UnoccupiedBytes = m.governor.unoccupiedBytes(ResidentBytes())
 	}
 	return measured
 }

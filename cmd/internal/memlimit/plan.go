@@ -86,6 +86,9 @@ func New(h Host, s Settings, shards int) Plan {
 
 func margin(cgroupLimit int64) int64 { return max(cgroupLimit/marginDivisor, minMarginBytes) }
 
+// ReceiveAllowance is what the sockets' receive buffers may borrow together.
+func (p Plan) ReceiveAllowance() int64 { return margin(p.Limit) }
+
 // WithShards returns the plan for another number of shards, each of which keeps its size.
 func (p Plan) WithShards(shards int) Plan {
 	p.Shards = shards

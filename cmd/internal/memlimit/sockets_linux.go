@@ -10,6 +10,7 @@ func (g *Governor) FitSockets(totalBytes, sendBytes int64) sockmem.Allowances {
 	occupied := ResidentBytes() + max(totalBytes-sendBytes, 0)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.exactSocketBytes = totalBytes
 	step := margin(g.plan.Limit) / socketStepDivisor
 	rounded, atRisk := totalBytes/step*step, sendBytes > g.plan.minSendAllowance()
 	if rounded != g.socketBytes || atRisk != g.consumersAtRisk {
@@ -17,6 +18,13 @@ func (g *Governor) FitSockets(totalBytes, sendBytes int64) sockmem.Allowances {
 		g.adjust(LiveBytes())
 	}
 	return g.plan.socketAllowances(occupied, g.stateBytes)
+}
+
+// unoccupiedBytes returns how much more may become resident in a container, which also pays for the sockets' queues.
+func (g *Governor) unoccupiedBytes(residentBytes int64) int64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.plan.host.Cgroup/100*minUsablePercent - residentBytes - g.exactSocketBytes
 }
 
 // Contended implements sockmem.Host.
@@ -33,7 +41,7 @@ func (p Plan) socketAllowances(occupiedBytes, stateBytes int64) sockmem.Allowanc
 	free := p.Limit - occupiedBytes
 	spareHeap := p.HeapBytes - (p.ClientBytes+stateBytes)/maxLivePercent*100
 	return sockmem.Allowances{
-		Receive:     reserve,
+		Receive:     p.ReceiveAllowance(),
 		Send:        max(min(free, spareHeap)-reserve, least),
 		GatewaySend: max(free-reserve, least),
 		MaxSend:     max(free, least),

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/headroom"
 )
 
 func TestPlan_LendsSocketsWhatIsFree(t *testing.T) {
@@ -44,6 +45,28 @@ func TestGovernor_KeepsGarbageOutOfMemoryThatSendQueuesHold(t *testing.T) {
 		g.adjust(c.live * mib)
 		if g.softLimit != c.want*mib {
 			t.Errorf("%+v MiB: the soft limit is %d MiB", c, g.softLimit/mib)
+		}
+	}
+}
+
+func TestHeadroom_RefusesConnectionsOnceSocketsFillTheContainer(t *testing.T) {
+	// The test's own process must fit many times over, because its resident memory counts.
+	const container = 64 << 30
+	log := slog.New(slog.DiscardHandler)
+	g := &Governor{
+		Pool: budget.NewPool(0, nil), log: log, plan: New(Host{Installed: 2 * container, Cgroup: container}, Settings{}, 1),
+	}
+	meter := HeadroomMeter{governor: g}
+	for _, c := range []struct {
+		socketBytes int64
+		full        bool
+	}{{0, false}, {container / 4, false}, {container / 4 * 3, true}, {0, false}} {
+		g.FitSockets(c.socketBytes, c.socketBytes)
+		measured := meter.measure()
+		measured.FreeBytes = 0 // state fills the heap, so only the space for garbage is left
+		connections := headroom.NewGate(measured, func() {}, log).OpenConnections(container/4, 0)
+		if connections.Full() != c.full {
+			t.Errorf("beside %d MiB in sockets, %d MiB are unoccupied", c.socketBytes/mib, measured.UnoccupiedBytes/mib)
 		}
 	}
 }
