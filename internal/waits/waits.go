@@ -44,8 +44,8 @@ type Subject struct {
 	Reason string `json:"reason,omitempty" doc:"The same cause as a group's stall names it, if it can be one"`
 	Topic  string `json:"topic,omitempty" doc:"The topic; absent if the wait can concern any"`
 	Group  string `json:"group,omitempty" doc:"The consumer group"`
-	User   string `json:"user,omitempty" doc:"The user whose quota or transaction it is"`
-	Name   string `json:"name,omitempty" doc:"The transactional id, memory budget, listener or event loop"`
+	User   string `json:"user,omitempty" doc:"The user whose quota, transaction or client it is"`
+	Name   string `json:"name,omitempty" doc:"The transactional id, memory budget, listener, event loop or client"`
 }
 
 // WaitCount counts the waits or refusals of a subject since the process started.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -67,16 +67,9 @@ func (t *sendTimer) noteRead(p *partitionFetch, from uint64, hasWaited bool) {
 func (t *sendTimer) addStalledRecords(p *partitionFetch) {
 	now := time.Now()
 	stalledFor := now.Sub(t.stalledSince)
-	var rec wal.Record
-	for rest := p.read.Records; len(rest) > 0; {
-		rest = rest[wal.PeekRecord(rest, &rec):]
-		if uint64(rec.Sequence) >= p.read.From {
-			break // it did not fit in the response
-		}
-		if !rec.IsGap() {
-			age := max(now.Sub(time.UnixMilli(int64(rec.TimestampMs))), 0)
-			t.response.Add(p.read.Topic.Name, uint32(rec.Count()), now.Add(-min(age, stalledFor)))
-		}
+	for stored, count := range record.StoredTimes(p.read.Records, p.read.From) {
+		age := max(now.Sub(stored), 0)
+		t.response.Add(p.read.Topic.Name, uint32(count), now.Add(-min(age, stalledFor)))
 	}
 }
 
