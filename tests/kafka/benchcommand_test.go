@@ -89,7 +89,6 @@ func checkBench(t *testing.T, addrs, flushing string) {
 	b.expect(4, "--messages 1 --size 8KiB --kafka-config max.message.bytes=4096", "lower --size")
 	b.expect(0, "--messages 20000 --kafka-config max.message.bytes=2048", "consume\t20000\t", "max.message.bytes=2048")
 	b.expect(0, "--messages 5 --size 4000 --kafka-config max.message.bytes=4096", "consume\t5\t")
-	b.expect(4, "--messages 1 --kafka-config cleanup.policy=compact", "cleanup.policy=delete")
 	const noneFailed = `\t\d+(\t[\d.]+){3}\t0\t`
 	b.interrupt(admin, "bench.paced", "--rate 1000 --size 16KiB --duration 2m --consume",
 		"publish"+noneFailed, "deliver"+noneFailed)

@@ -39,6 +39,7 @@ func TestKafkaAdvice_NamesTheSettingAtFault(t *testing.T) {
 		{kerr.MessageTooLarge, 100, nil, configs{"max.message.bytes": "9000"}, 9000, "up to 9000 bytes"},
 		{kerr.MessageTooLarge, 2 << 20, nil, nil, 2<<20 + batchOverheadBytes, "lower --size"},
 		{kerr.InvalidReplicationFactor, 100, nil, nil, kafkaBatchBytes, "--replication-factor"},
+		{kerr.InvalidRecord, 100, configs{"cleanup.policy": "compact"}, nil, kafkaBatchBytes, "cleanup.policy=delete"},
 		{kerr.NotEnoughReplicas, 100, nil, nil, kafkaBatchBytes, "min.insync.replicas"},
 	} {
 		k := kafka{topic: Topic{MessageBytes: c.size, Configs: c.given}, confirmed: confirmed{configs: c.reported}}

@@ -91,11 +91,11 @@ var usages = map[string]usage{
 	"dead-letter-now": {tagGroups, needsAdmin + " The dead letters have the reason `rejected`, and `by_operator`. " +
 		"The status is 409 if the one message that is named does not wait for a retry, unless `force` takes it."},
 
-	"get-kafka-group":      {tagGroups, anyGrant},
-	"delete-kafka-group":   {tagGroups, "Needs `admin` on all its topics. A share group loses its work queues." + idle},
+	"get-kafka-group":    {tagGroups, anyGrant},
+	"delete-kafka-group": {tagGroups, "Needs `admin` on all its topics. A share group loses its work queues." + idle},
 	"delete-kafka-offsets": {tagGroups, needsAdmin + " It fails with 409 while a member subscribes to the topic. " +
 		"If that is the group's only topic, the group is deleted, and must have no members."},
-	"reset-kafka-group":    {tagGroups, needsAdmin + " Reset a share group as a work queue instead." + idle},
+	"reset-kafka-group": {tagGroups, needsAdmin + " Reset a share group as a work queue instead." + idle},
 
 	"receive": {tagConsuming, needsConsume + " It creates the group if necessary. " +
 		"All requests with one token share one member, which holds up to 100 messages."},
