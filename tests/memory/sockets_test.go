@@ -40,6 +40,12 @@ func pausedConsumers(c *container, p port, n int) {
 	producer := c.connect(portNamed("kafka"), 1)[0]
 	check(c.t, store(producer, encodeProduce("dense", denseBatch(batch.Zstd))))
 	c.passMessage(listeners[0], "quiet", 1000)
+	if c.group.V2 {
+		return // a large publish can crawl there, as the memory reference says
+	}
+	began := time.Now()
+	check(c.t, c.user(listeners[0], 0, plainDial).publish(c.ctx, "quiet", filler[:15_000_000]))
+	c.t.Logf("a publish of 15 MB took %v", time.Since(began))
 }
 
 // fewPausedConsumers has n consumers pause one after another. They fit, so none may be refused. Then producers arrive.
