@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// sampleEvery is the least time between two samples. A write has stalled once a sample finds it stallAge old. So
-	// one of under 50 ms never counts, and one of over 75 ms does.
+	// sampleEvery is the least time between two samples. A write has stalled once it has aged by stallAge since its
+	// first sample. So one of under 50 ms never counts, and one of over 75 ms does.
 	sampleEvery = 25 * time.Millisecond
 	stallAge    = 2 * sampleEvery
 	// idleSampleEvery replaces sampleEvery after a period without writes, so that an idle broker rarely wakes up.
@@ -42,8 +42,10 @@ type DiskSampler struct {
 
 // sampledJournal is what a DiskSampler knows of one shard.
 type sampledJournal struct {
-	stalls  stat.DiskStalls
-	writeID int64 // of the write that the last sample saw, or 0
+	stalls stat.DiskStalls
+	// writeID identifies the write that the last sample saw, or is 0. firstAge is its age at its first sample.
+	writeID  int64
+	firstAge time.Duration
 
 	totalBeforePeriod, longestInPeriod time.Duration
 	nextLog                            time.Time
@@ -104,15 +106,18 @@ func (d *DiskSampler) endPeriod(now time.Time) {
 // observe takes a sample. The next one follows within the time next.
 func (j *sampledJournal) observe(write *stat.OldestWrite, next time.Duration) {
 	age, writeID := write.Poll(next), write.ID() // in this order, so that an unchanged id belongs to the age
-	// The first sample of a write never counts, because a pause can hide in the long wait of an idle sampler.
-	if writeID != j.writeID || age < stallAge {
-		j.writeID, j.stalls.Current = writeID, 0
+	if writeID != j.writeID {
+		j.writeID, j.firstAge, j.stalls.Current = writeID, age, 0
+	}
+	// Its earlier time does not count, because it may have waited behind a write whose stall is counted already.
+	if writeID == 0 || age-j.firstAge < stallAge {
 		return
 	}
 	if j.stalls.Current == 0 {
 		j.stalls.Count++
 	}
-	j.stalls.Total += age - j.stalls.Current
-	j.stalls.Current = age
-	j.longestInPeriod = max(j.longestInPeriod, age)
+	stalled := age - j.firstAge + sampleEvery // the first sample also stands for some time
+	j.stalls.Total += stalled - j.stalls.Current
+	j.stalls.Current = stalled
+	j.longestInPeriod = max(j.longestInPeriod, stalled)
 }

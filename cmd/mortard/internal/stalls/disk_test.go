@@ -94,6 +94,19 @@ func TestDiskSampler_CountsAWriteInProgressButNoPause(t *testing.T) {
 	}
 }
 
+func TestDiskSampler_CountsAStallOnceThoughAnotherWriteWaitsBehindIt(t *testing.T) {
+	d := newSampledDisk()
+	d.beginWrite()
+	second := d.clock() + ms
+	d.run(150 * ms)
+	d.shard.OldestWrite.Set(second)
+	d.run(2 * sampleEvery)
+	d.write(100, ms)
+	if got, want := *d.shard.DiskStalls.Load(), (stat.DiskStalls{Count: 1, Total: 150 * ms}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 func TestDiskSampler_FindsNoStallWhereThereIsNone(t *testing.T) {
 	for name, step := range map[string]func(*sampledDisk){
 		"a fast disk":                     func(d *sampledDisk) { d.write(100, ms) },
