@@ -24,12 +24,7 @@ type kafkaTracker struct {
 	// readAt is when the last reading began.
 	readAt time.Duration
 	// readers has the groups with a member on each partition that an open transaction holds.
-	readers map[topicPartition][]string
-}
-
-type topicPartition struct {
-	topic     string
-	partition int
+	readers map[queueKey][]string
 }
 
 type kafkaPosition struct {
@@ -49,14 +44,14 @@ func (k *kafkaTracker) observe(
 	groups []stat.KafkaGroup, sample *waits.Sample, began, ended time.Duration,
 ) (partitions int) {
 	stableEnds := stableEndsOf(sample)
-	next := kafkaTracker{positions: map[queueKey]kafkaPosition{}, readAt: began, readers: map[topicPartition][]string{}}
+	next := kafkaTracker{positions: map[queueKey]kafkaPosition{}, readAt: began, readers: map[queueKey][]string{}}
 	for g, t := range stat.KafkaPositions(groups) {
 		partitions += len(t.Partitions)
 		cause, _ := g.CauseIn(t)
 		sum := waits.Held{Subject: cause.Subject(t.Topic, g.Group)}
 		for _, p := range t.Partitions {
 			// A group that has passed the stable end reads uncommitted messages.
-			where := topicPartition{t.Topic, p.Partition}
+			where := queueKey{topic: t.Topic, partition: p.Partition}
 			if end, held := stableEnds[where]; held && p.Member != "" && p.Committed <= end {
 				next.readers[where] = append(next.readers[where], g.Group)
 				p.End = end
@@ -97,11 +92,11 @@ func lagOf(p stat.KafkaPartition) (lag time.Duration, isLagging bool) {
 }
 
 // stableEndsOf returns the first offset that an open transaction holds in each such partition.
-func stableEndsOf(sample *waits.Sample) map[topicPartition]int64 {
-	ends := map[topicPartition]int64{}
+func stableEndsOf(sample *waits.Sample) map[queueKey]int64 {
+	ends := map[queueKey]int64{}
 	for _, h := range sample.Held {
 		if h.Kind == waits.OpenTransaction {
-			ends[topicPartition{h.Topic, h.Partition}] = int64(h.Oldest) - 1
+			ends[queueKey{topic: h.Topic, partition: h.Partition}] = int64(h.Oldest) - 1
 		}
 	}
 	return ends
@@ -124,9 +119,9 @@ func (pos kafkaPosition) advance(
 
 // nameBlockedGroups repeats each wait for an open transaction for the Kafka groups that read its partition.
 func (k *kafkaTracker) nameBlockedGroups(sample *waits.Sample) {
-	named := map[topicPartition]bool{}
+	named := map[queueKey]bool{}
 	for i, h := range sample.Held {
-		where := topicPartition{h.Topic, h.Partition}
+		where := queueKey{topic: h.Topic, partition: h.Partition}
 		if h.Kind != waits.OpenTransaction || named[where] {
 			continue
 		}
