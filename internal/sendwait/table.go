@@ -27,7 +27,7 @@ const (
 // Kind returns the reason's name in a report.
 func (r Reason) Kind() waits.Kind {
 	return [Reasons]waits.Kind{
-		"batching", waits.Connection, waits.ConsumeQuota, waits.Memory, "acknowledgements", "follower_lag",
+		"batching", stat.CauseConnection.Wait, waits.ConsumeQuota, waits.Memory, "acknowledgements", "follower_lag",
 	}[r]
 }
 

@@ -54,14 +54,14 @@ var (
 		"failed messages cannot be written to the dead-letter topic", "Check the free disk space and the broker's log.")
 	CauseOpenLimit = newCause("open_limit", "open_limit", "too many messages are unacknowledged or await a retry",
 		"Fix the handler and retry the waiting messages now, or shorten the retry delays.")
-	CauseRebalancing = newCause("rebalancing", waits.Rebalancing, "work is moving between members",
+	CauseRebalancing = newCause("rebalancing", "rebalancing", "work is moving between members",
 		"Look for a member that hangs or keeps restarting.")
-	CauseConnection = newCause("connection", waits.Connection, "a consumer's connection takes no more",
+	CauseConnection = newCause("connection", "connection", "a consumer's connection takes no more",
 		"Check that the consumer reads, and check its token, its quota, its bandwidth and the broker's memory.")
-	CauseConsumers = newCause("no_credit", waits.Consumers, "the consumers are busy, or do not ask for more",
+	CauseConsumers = newCause("no_credit", "consumers", "the consumers are busy, or do not ask for more",
 		"Look for a consumer that has stopped, hangs or is slow. "+
 			"Otherwise raise the concurrency or credit, or add consumers and, if they would be spares, partitions.")
-	CauseTransaction = newCause("open_transaction", waits.OpenTransaction, "a Kafka transaction is open",
+	CauseTransaction = newCause("open_transaction", "open_transaction", "a Kafka transaction is open",
 		"Make its producer commit or abort it, or wait for its timeout. Kafka consumers wait only with read_committed.")
 	CauseDelayed = newCause("delayed", "delayed", "delayed messages hold back later ones",
 		"Give delayed messages a topic of their own.")
@@ -74,7 +74,7 @@ var (
 		"That is normal for long jobs. Otherwise look for a handler that hangs or is slow, or raise the concurrency.")
 	CauseMaxInFlight = newCause("", "max_in_flight", "the group is at its --max-in-flight", limitRemedy)
 	CauseMaxRate     = newCause("", "max_rate", "the group is at its --max-rate", limitRemedy)
-	CauseBacklog     = newCause("", waits.Backlog, "the broker is still reading and sending a backlog",
+	CauseBacklog     = newCause("", "backlog", "the broker is still reading and sending a backlog",
 		"If the lag does not fall, check the disk with iostat -x 1, and take a profile.")
 )
 

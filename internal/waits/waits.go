@@ -4,17 +4,9 @@ package waits
 
 import "time"
 
-// Kind says what holds or refuses messages. The values are part of the HTTP API.
+// Kind says what holds or refuses messages. The values are part of the HTTP API. Those that keep stored messages from
+// a group are in stat.Causes.
 type Kind string
-
-// These keep stored messages from a group, and are timed by rules of their own. stat.Causes has all such kinds.
-const (
-	Consumers       Kind = "consumers"
-	Connection      Kind = "connection"
-	Backlog         Kind = "backlog"
-	Rebalancing     Kind = "rebalancing"
-	OpenTransaction Kind = "open_transaction"
-)
 
 // These refuse publishes.
 const (

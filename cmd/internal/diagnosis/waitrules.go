@@ -105,7 +105,7 @@ func describeHeld(w *Wait, reason string) string {
 	switch {
 	case w.AgeMs <= w.WaitedMs:
 		return s + "."
-	case w.Kind == waits.OpenTransaction:
+	case w.Kind == stat.CauseTransaction.Wait:
 		return fmt.Sprintf("%s. It had been open for %s.", s, millisecondsText(w.AgeMs))
 	}
 	return fmt.Sprintf("%s. The group's time lag was %s.", s, millisecondsText(w.AgeMs))

@@ -24,7 +24,7 @@ func TestDiagnose_BlamesClientsOnlyWithoutWaits(t *testing.T) {
 		before, after WaitCounters
 		says          string // empty if there is no wait
 	}{
-		"a wait within the target":  {none, held(waits.Consumers, 19_000), ""},
+		"a wait within the target":  {none, held("consumers", 19_000), ""},
 		"a wait beyond it":          {none, held("max_rate", 5e6), `group "g" waited at least 5.0 s`},
 		"handlers at work":          {none, held("unacknowledged", 500_000), ""},
 		"earlier refusals":          {counted(waits.DiskFull, 5, false), counted(waits.DiskFull, 5, false), ""},

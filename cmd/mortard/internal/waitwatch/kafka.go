@@ -95,7 +95,7 @@ func lagOf(p stat.KafkaPartition) (lag time.Duration, isLagging bool) {
 func stableEndsOf(sample *waits.Sample) map[queueKey]int64 {
 	ends := map[queueKey]int64{}
 	for _, h := range sample.Held {
-		if h.Kind == waits.OpenTransaction {
+		if h.Kind == stat.CauseTransaction.Wait {
 			ends[queueKey{topic: h.Topic, partition: h.Partition}] = int64(h.Oldest) - 1
 		}
 	}
@@ -122,7 +122,7 @@ func (k *kafkaTracker) nameBlockedGroups(sample *waits.Sample) {
 	named := map[queueKey]bool{}
 	for i, h := range sample.Held {
 		where := queueKey{topic: h.Topic, partition: h.Partition}
-		if h.Kind != waits.OpenTransaction || named[where] {
+		if h.Kind != stat.CauseTransaction.Wait || named[where] {
 			continue
 		}
 		named[where] = true

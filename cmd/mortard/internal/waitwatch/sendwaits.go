@@ -21,7 +21,7 @@ func excuseHeldConsumers(held []waits.Held, groups []stat.KafkaGroup, unsent []s
 		members[g.Group] = g.Members
 	}
 	return slices.DeleteFunc(held, func(h waits.Held) bool {
-		if h.Kind != waits.Consumers {
+		if h.Kind != stat.CauseConsumers.Wait {
 			return false
 		}
 		var longest time.Duration

@@ -21,11 +21,11 @@ func TestExcuseHeldConsumers_OnlyForTheirOwnWait(t *testing.T) {
 		waited       time.Duration
 		excused      bool
 	}{
-		{waits.Consumers, "orders", "batches", 2 * time.Second, true},
-		{waits.Consumers, "orders", "batches", 9 * time.Second, false},
-		{waits.Consumers, "orders", "slow", 2 * time.Second, false},
-		{waits.Consumers, "events", "batches", 2 * time.Second, false},
-		{waits.Rebalancing, "orders", "batches", 2 * time.Second, false},
+		{"consumers", "orders", "batches", 2 * time.Second, true},
+		{"consumers", "orders", "batches", 9 * time.Second, false},
+		{"consumers", "orders", "slow", 2 * time.Second, false},
+		{"consumers", "events", "batches", 2 * time.Second, false},
+		{"rebalancing", "orders", "batches", 2 * time.Second, false},
 	} {
 		held := waits.Held{Subject: waits.Subject{Kind: c.kind, Topic: c.topic, Group: c.group}, Overdue: c.waited}
 		if kept := excuseHeldConsumers([]waits.Held{held}, groups, unsent); (len(kept) == 0) != c.excused {

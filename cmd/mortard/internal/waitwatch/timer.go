@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 )
 
@@ -31,7 +32,7 @@ type mark struct {
 func (t *waitTimer) observe(held []waits.Held, began, ended time.Duration) map[waits.Subject]diagnosis.HeldMessages {
 	marks, sums := make(map[queueKey]mark, len(held)), map[waits.Subject]diagnosis.HeldMessages{}
 	for _, h := range held {
-		key := queueKey{h.Topic, h.Group, h.Partition, h.Member, h.Kind == waits.OpenTransaction}
+		key := queueKey{h.Topic, h.Group, h.Partition, h.Member, h.Kind == stat.CauseTransaction.Wait}
 		last := t.marks[key]
 		next, waited := mark{h.Newest, ended, h.Kind}, h.Overdue
 		if h.Oldest != 0 && h.Oldest <= last.sequence {
@@ -40,7 +41,7 @@ func (t *waitTimer) observe(held []waits.Held, began, ended time.Duration) map[w
 		}
 		marks[key] = next
 		// Whatever held a message, it is the broker's turn for a moment when that ends.
-		if h.Kind == waits.Backlog && last.kind != waits.Backlog {
+		if h.Kind == stat.CauseBacklog.Wait && last.kind != stat.CauseBacklog.Wait {
 			continue
 		}
 		sum := sums[h.Subject]
