@@ -29,6 +29,8 @@ type kafkaPartitionRow struct {
 	User      string  `json:"user,omitempty" column:"terminal"`
 	Type      string  `json:"type" column:"-"`
 	LagMs     *int64  `json:"lag_ms,omitempty" column:"-"`
+	// StartUnknown is as in stat.KafkaPartition.
+	StartUnknown bool `json:"start_unknown,omitempty" column:"-"`
 }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
@@ -65,7 +67,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 			m := members[p.Member]
 			row := kafkaPartitionRow{
 				t.Topic, p.Partition, p.Committed, p.End, int64(p.Lag), timeLag{p.LagMs}, p.Member, m.Host,
-				protocol.CleanClientName(m.ClientID), m.User, g.Kind(), p.LagMs,
+				protocol.CleanClientName(m.ClientID), m.User, g.Kind(), p.LagMs, p.StartUnknown,
 			}
 			if !p.LagKnown() {
 				row.Lag = -1
@@ -93,11 +95,11 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 	}
 	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %s, type %s\n",
 		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), total, g.Kind())
-	longest := new(int64)
+	var all stat.KafkaTopic
 	for i := range rows {
-		longest = stat.LongerLag(longest, rows[i].LagMs)
+		all.Partitions = append(all.Partitions, stat.KafkaPartition{LagMs: rows[i].LagMs, StartUnknown: rows[i].StartUnknown})
 	}
-	summary += timeLag{longest}.summaryLine()
+	summary += timeLag{all.LagMs()}.summaryLine()
 	if why != nil {
 		summary += (&messages.Stall{Stall: *why}).Lines()
 	}

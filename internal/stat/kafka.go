@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"time"
 )
 
 // The types of groups. A share group keeps its positions in native work queues of its name, which have its type too.
@@ -35,6 +36,8 @@ type KafkaGroup struct {
 	Generation int32         `json:"generation"`
 	Members    []KafkaMember `json:"members"`
 	Topics     []KafkaTopic  `json:"topics"`
+	// Idle is how long the group has had no member, no commit and no consumer that began to read. It is for metrics.
+	Idle time.Duration `json:"-"`
 }
 
 // KafkaMember is a member of a KafkaGroup. InstanceID is set for a static one.
@@ -62,10 +65,12 @@ type KafkaPartition struct {
 	// message to be published. In a secondary's partition it is up to 5 s old, and -1 while it is unknown.
 	Committed int64 `json:"committed"`
 	End       int64 `json:"end"`
-	// Lag counts the retained messages from Committed on. It is 0 without a commit, because the client then chooses
-	// where to start.
+	// Lag counts the retained messages from Committed on. Without a commit, it counts from where the consumer
+	// began to read, or else from where the partition ended when it was assigned.
 	Lag   uint64 `json:"lag"`
-	LagMs *int64 `json:"lag_ms,omitempty" doc:"The age of the first message from committed on; absent if unknown"`
+	LagMs *int64 `json:"lag_ms,omitempty" doc:"The age of the first message that lag counts; absent if unknown"`
+	// StartUnknown is set if Lag is 0 without a commit, although the consumer may have begun with earlier messages.
+	StartUnknown bool `json:"start_unknown,omitempty" doc:"Without a commit, a lag of 0 may omit earlier messages"`
 	// Member is the id of the member that the partition is assigned to, if any.
 	Member string `json:"member"`
 	// ReplicaGroup is set for a partition that is not in the home.

@@ -30,11 +30,19 @@ func LongerLag(a, b *int64) *int64 {
 	return a
 }
 
-// LagMs returns the largest LagMs of the partitions, or nil if one is unknown.
+// LagMs returns the largest LagMs of the partitions, or nil if one is unknown. An unknown start can last as long as its
+// partition is quiet, so it does not hide that another partition is late.
 func (t *KafkaTopic) LagMs() *int64 {
-	longest := new(int64)
+	longest, startUnknown := new(int64), false
 	for i := range t.Partitions {
-		longest = LongerLag(longest, t.Partitions[i].LagMs)
+		if p := &t.Partitions[i]; p.StartUnknown {
+			startUnknown = true
+		} else {
+			longest = LongerLag(longest, p.LagMs)
+		}
+	}
+	if startUnknown && longest != nil && *longest == 0 {
+		return nil
 	}
 	return longest
 }

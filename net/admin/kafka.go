@@ -9,11 +9,13 @@ import (
 
 var (
 	kafkaLag = gauge("kafka_group_lag", "Retained messages after a Kafka group's committed offsets, "+
-		"summed over the partitions that have one. "+
+		"or after its start in a partition without one. "+
 		"Absent while this node does not know where one of them ends, in another replica group.", "topic", "group")
-	// A follower does not know the members, so only the leader reports these two.
+	// A follower does not know the members, so only the leader reports these.
 	kafkaMembers    = gauge("kafka_group_members", "Members of a Kafka group. Only the leader reports it.", "group")
 	kafkaRebalances = counter("kafka_group_rebalances_total", "Rebalances of a Kafka group. Only the leader reports it.", "group")
+	kafkaIdle       = gauge("kafka_group_idle_seconds", "Time since a Kafka group last had a member, a commit, or a consumer "+
+		"that began to read. It survives restarts, to within 10 minutes. Only the leader reports it.", "group").largest()
 )
 
 func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
@@ -21,6 +23,9 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 		if g.State != stat.KafkaStateUnknown {
 			e.emit(kafkaMembers, float64(len(g.Members)), g.Group)
 			e.emit(kafkaRebalances, float64(g.Generation), g.Group)
+			if g.Type != stat.TypeShare { // its work queues have their own
+				e.emit(kafkaIdle, g.Idle.Seconds(), g.Group)
+			}
 		}
 	}
 	for g, t := range stat.KafkaPositions(groups) {

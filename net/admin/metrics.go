@@ -82,6 +82,7 @@ var (
 
 	groupDue       = gauge("group_due", "Messages that are due and unacknowledged, including those in flight, summed over partitions.", "topic", "group")
 	groupMembers   = gauge("group_members", "Members of the group, including those that are reconnecting.", "topic", "group")
+	groupChanges   = counter("group_membership_changes_total", "Members that have joined or left the group. It survives restarts.", "topic", "group")
 	groupPaused    = gauge("group_paused", "1 while the group is paused.", "topic", "group")
 	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group").largest()
 	retentionWait  = gauge("topic_retention_wait_seconds", "How long a share of a spread topic has kept expired messages because the controller has not confirmed its definition; 0 below 10 s and on a follower node.", "topic").largest()
@@ -271,6 +272,7 @@ func (e *emitter) group(g *coord.GroupStats) {
 	e.emit(groupDropped, float64(g.Dropped), g.Topic, g.Name)
 	e.emit(groupSkipped, float64(g.Skipped), g.Topic, g.Name)
 	e.emit(groupMembers, float64(len(g.Members)), g.Topic, g.Name)
+	e.emit(groupChanges, float64(g.MembershipEpoch), g.Topic, g.Name)
 	e.emit(groupPaused, oneIf(g.Settings.Paused), g.Topic, g.Name)
 	e.emit(groupDLQ, float64(g.DLQ), g.Topic, g.Name)
 	e.emit(groupDue, float64(g.Due), g.Topic, g.Name)

@@ -7,7 +7,8 @@ var (
 		"How long the oldest message that the group has yet to finish has been due; 0 if it has caught up. "+
 			"Only the leader reports it, once it has read that message.", "topic", "group").largest()
 	kafkaLagSeconds = gauge("kafka_group_lag_seconds",
-		"Age of the oldest message after a Kafka group's committed offsets, by the broker's clock; 0 if there is none. "+
+		"Age of the oldest message after a Kafka group's committed offsets, or after its start in a partition "+
+			"without one, by the broker's clock; 0 if there is none. "+
 			"Only the leader reports it, once it has read that message.", "topic", "group").largest()
 )
 

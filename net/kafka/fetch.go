@@ -128,6 +128,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	}
 	f.prepare(c, req)
 	f.plan.begin(c, req)
+	if lookups := c.s.groupCoordinator.Lookups; lookups.Awaits(&c.Call) {
+		reportFetchOffsets(c, lookups)
+	}
 	f.referrals.referToFollowers(c, req.Rack)
 	c.allowFileReads()
 	f.shrinkToAllowance(req.MaxBytes)

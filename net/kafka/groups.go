@@ -25,7 +25,9 @@ func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([
 		return nil, err
 	}
 	if v := s.opts.Broker.View(); v.Writable && v.Registry != nil {
-		s.timeLags.Fill(ctx, list, lag.Source{Context: s.ctx, Topic: v.Registry.ByName, FindAges: s.homeLink.FindAges})
+		s.timeLags.Fill(ctx, list, lag.Source{
+			Context: s.ctx, Now: e.WallClock().Now(), Topic: v.Registry.ByName, FindAges: s.homeLink.FindAges,
+		})
 	} else {
 		s.timeLags.Clear()
 	}

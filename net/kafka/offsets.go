@@ -105,6 +105,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 				part.Offset, part.Timestamp = int64(found.Sequence)-1, found.TimeMs
 				part.LeaderEpoch = c.epochOfMatch(&extents[0], found)
 				part.OldStyleOffsets = []int64{part.Offset}
+				c.s.groupCoordinator.Lookups.NoteListed(&c.Call, extents[0].topic, p.Partition, part.Offset)
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
 		}

@@ -210,6 +210,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		}
 		g, staged := t.classicGroups[name], t.stagedOffsetAccess.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
+		s.addStarts(&t.starts, c.View.Registry)
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
 				s.topics = append(s.topics, topic.Name)
@@ -227,6 +228,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 				return retry
 			}
 			o.removeGroup(name)
+			t.starts.removeGroup(name)
 			if g != nil {
 				t.discardClassicGroup(g)
 			}

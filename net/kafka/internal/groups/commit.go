@@ -190,7 +190,7 @@ func (t *leaderTerm) deleteOffsets(
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.classicGroups[group]
-		if !t.groupExists(group, o) || t.typeOf(group) == shareType {
+		if (!t.groupExists(group, o) && t.starts.of(group) == nil) || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
 			return nil
 		}
@@ -216,6 +216,7 @@ func (t *leaderTerm) deleteOffsets(
 		}
 		if retry = t.stagedOffsetAccess.overrideStaged(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
 			o.removeOffsets(group, func(p partition) bool { return gone[p] })
+			t.starts.remove(group, func(p partition) bool { return gone[p] })
 		}
 		return retry
 	})

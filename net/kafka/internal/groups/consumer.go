@@ -87,6 +87,7 @@ func (co *Coordinator) serveHeartbeat(
 		resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	}
 	if reply.Assignment != nil {
+		co.noteConsumerAssignment(c, t, req.Group, reply.Assignment)
 		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: groupByTopic(reply.Assignment)}
 	}
 	return failure{}

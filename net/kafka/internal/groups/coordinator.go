@@ -48,6 +48,8 @@ type Coordinator struct {
 	// Pulse is a counter that rises regularly unless one of the locks that all groups share is stuck. The watcher of
 	// stalled loops reads it.
 	Pulse loopwatch.Pulse
+	// Lookups must be told of the offsets that clients list and fetch.
+	Lookups *Lookups
 
 	view    func() engine.View
 	log     *slog.Logger
@@ -79,6 +81,8 @@ type leadership struct {
 // New returns a running coordinator. view reports the node's current role. gate may be nil.
 func New(view func() engine.View, gate *headroom.Gate, log *slog.Logger) *Coordinator {
 	co := &Coordinator{view: view, admission: newAdmission(gate), log: log, stop: make(chan struct{})}
+	co.Lookups = newLookups(co.noteFirstFetch)
+	co.runPeriodically(lookupLifetime, co.Lookups.removeExpired)
 	co.runPeriodically(leadershipCheckInterval, co.watchTerm)
 	co.runPeriodically(cleanupInterval, func() {
 		if t := co.refreshTerm(); t != nil {
@@ -178,6 +182,7 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 			co.workers.Go(func() { t.loadClassicGroups() }) // sessions must time out even if no request arrives
 			co.workers.Go(t.loadCatalog)
 			co.workers.Go(func() { t.loadOffsets() }) // so that health reports corrupt offsets before a client asks
+			co.workers.Go(func() { co.noteInheritedAssignments(t, now) })
 		}
 	}
 	return co.term

@@ -53,6 +53,7 @@ func (co *Coordinator) fetchGroupOffsets(
 ) kmsg.OffsetFetchResponseGroup {
 	var stored map[partition]committedOffset
 	var staged map[string]bool
+	var hasMembers bool
 	t, code := co.termForGroup(c, req.Group)
 	if code == 0 {
 		failed := t.withOffsets(func(o *offsetStore) {
@@ -64,13 +65,15 @@ func (co *Coordinator) fetchGroupOffsets(
 				return
 			}
 			stored = copyRequestedOffsets(c, req.Topics, o.offsetsOf(req.Group))
+			hasMembers = t.hasMembers(req.Group)
 			if requireStable {
 				staged, code = stagedOffsetKeys(c, req.Group)
 			}
 		})
 		code = cmp.Or(failed, code)
 	}
-	if req.Topics == nil && code == 0 {
+	namesPartitions := req.Topics != nil // as consumers do
+	if !namesPartitions && code == 0 {
 		req.Topics = visiblePartitions(c, req.Group, stored)
 		if len(req.Topics) == 0 && !MayAccess(c, access.DescribeGroup, req.Group, nil) {
 			code = api.ErrGroupAuthorizationFailed
@@ -81,6 +84,7 @@ func (co *Coordinator) fetchGroupOffsets(
 	for _, rt := range req.Topics {
 		denied := authorize(c, access.DescribeGroup, req.Group, rt.Topic)
 		topic, missing := c.Topic(rt.Topic)
+		mayConsume := namesPartitions && c.Session.Allowed(access.Need{Action: access.Join, Topic: rt.Topic, Group: req.Group})
 		out := kmsg.OffsetFetchResponseGroupTopic{Topic: rt.Topic}
 		for _, index := range rt.Partitions {
 			found, errorCode := noOffset, cmp.Or(denied, code)
@@ -92,6 +96,10 @@ func (co *Coordinator) fetchGroupOffsets(
 					errorCode = codeUnstableOffsetCommit
 				} else if o, ok := stored[p]; ok {
 					found, sent[p] = o, true
+				}
+				// A lookup finds the group's start, or shows that a group without members is still in use.
+				if mayConsume && errorCode == 0 && (found.nextOffset < 0 || !hasMembers) {
+					co.Lookups.begin(c, req.Group, p, found.nextOffset)
 				}
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{

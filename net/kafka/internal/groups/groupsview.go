@@ -83,6 +83,16 @@ func (all groupsView) summarize(name string) groupSummary {
 	return s
 }
 
+// addStarts adds what only the group's starts show. Kafka's own requests describe a group without them.
+func (s *groupSummary) addStarts(starts *startTable, index topicIndex) {
+	if g := starts.byGroup[s.name]; g != nil && s.kind != shareType {
+		s.exists, s.protocolType = true, cmp.Or(s.protocolType, g.protocolType)
+		s.topics = append(s.topics, starts.topicNamesOf(s.name, index)...)
+		slices.Sort(s.topics)
+		s.topics = slices.Clone(slices.Compact(s.topics))
+	}
+}
+
 func (all groupsView) consumerMembers(name string) (list []consumerMember) {
 	if g := all.consumerGroups[name]; g != nil {
 		for _, m := range g.Members() {

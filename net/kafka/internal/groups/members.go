@@ -176,6 +176,9 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 	}
 	c.ReleaseMemory()
 	r := t.syncGroup(req.Group, refreshingTopicsFunc(c), &s)
+	if r.Code == membership.OK && r.ProtocolType == consumerProtocolType {
+		co.noteClassicAssignment(c, t, req.Group, r.Assignment)
+	}
 	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment =
 		int16(r.Code), nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.Assignment
 	return resp

@@ -58,6 +58,8 @@ type groupOffsets struct {
 	protocolType string
 	// lastActive is when the group last had a member or a commit, by the broker's clock, as stored in the table.
 	lastActive time.Time
+	// lastUsed is when this leader last saw a member, a commit or a consumer that began to read. It is not stored.
+	lastUsed   time.Time
 	partitions map[partition]committedOffset
 }
 
@@ -114,6 +116,18 @@ func (o *offsetStore) offsetsOf(group string) map[partition]committedOffset {
 	return nil
 }
 
+// hasOffset reports whether a group has a position in a partition. Some clients commit -1 to clear theirs.
+func (o *offsetStore) hasOffset(group string, p partition) bool {
+	committed, ok := o.offsetsOf(group)[p]
+	return ok && committed.nextOffset >= 0
+}
+
+func (o *offsetStore) noteUse(group string) {
+	if g := o.byGroup[group]; g != nil {
+		g.lastUsed = o.table.WallClock().Now()
+	}
+}
+
 // topicNamesOf returns the sorted names of the existing topics in which a group has offsets.
 func (o *offsetStore) topicNamesOf(group string, index topicIndex) []string {
 	names := map[string]bool{}
@@ -154,6 +168,7 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 // markActive records that a group is in use. The group must be in o.byGroup. Its row is rewritten only once per
 // activityWriteInterval, or if the protocol type changes.
 func (o *offsetStore) markActive(group, protocolType string) {
+	o.noteUse(group)
 	g := o.byGroup[group]
 	if protocolType == "" {
 		protocolType = g.protocolType

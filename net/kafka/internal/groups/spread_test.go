@@ -17,7 +17,7 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 			Shares: []protocol.Share{{Group: "g1", Partitions: 1}, {Group: "g2", Partitions: 2}},
 		}},
 	}
-	r := groupWithOffsets{groupSummary{topics: []string{"t"}}, nil}
+	r := groupWithOffsets{groupSummary: groupSummary{topics: []string{"t"}}}
 	source := topicSource{registry: new(coord.Registry)}
 	for i := range uint16(3) {
 		r.offsets = append(r.offsets, offsetCopy{partition{index: i}, 10})

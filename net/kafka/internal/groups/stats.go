@@ -3,7 +3,9 @@ package groups
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,10 +16,12 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// groupWithOffsets is a group and a copy of its offsets.
+// groupWithOffsets is a group and a copy of its offsets and starts.
 type groupWithOffsets struct {
 	groupSummary
 	offsets []offsetCopy
+	starts  map[partition]groupStart
+	idle    time.Duration
 }
 
 // offsetCopy is much smaller than an entry of a map, which matters because all groups are copied at once.
@@ -92,9 +96,24 @@ func (co *Coordinator) nonShareGroupStats(
 	for i, r := range reports {
 		if list[i] = r.stats(topics, topicSourceOf(&view), co.lookUpRemoteExtent); t == nil {
 			list[i].State = stat.KafkaStateUnknown
+		} else {
+			r.noteMissingStarts(t, &list[i], topics)
 		}
 	}
 	return list, nil
+}
+
+// noteMissingStarts gives a start to each assigned partition of g that has no position, as after a change of leader.
+func (r *groupWithOffsets) noteMissingStarts(t *leaderTerm, g *stat.KafkaGroup, topics map[string]*coord.TopicStats) {
+	for _, read := range g.Topics {
+		topic := topics[read.Topic]
+		for _, row := range read.Partitions {
+			p := partition{topic.Incarnation, topic.ID, uint16(row.Partition)}
+			if _, started := r.starts[p]; !started && row.Committed < 0 && row.Member != "" && row.End >= 0 {
+				t.noteAssigned(g.Group, p, row.End)
+			}
+		}
+	}
 }
 
 // collectGroupsWithOffsets returns a report for each group that q selects. It uses the term's offsets if they are
@@ -126,10 +145,11 @@ func collectGroupsWithOffsets(
 		}
 	}
 	all := groupsView{offsets: o, topics: index, groupRecords: records}
+	starts := new(startTable)
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		all.classicGroups = t.classicGroups
+		all.classicGroups, starts = t.classicGroups, &t.starts
 		if t.catalog.usable() {
 			all = t.viewGroups(o, index)
 		}
@@ -137,16 +157,38 @@ func collectGroupsWithOffsets(
 	var reports []groupWithOffsets
 	names := []string{q.Group}
 	if q.Group == "" {
-		names = all.names()
+		names = slices.AppendSeq(all.names(), maps.Keys(starts.byGroup))
+		slices.Sort(names)
+		names = slices.Compact(names)
 	}
 	for _, name := range names {
 		s, live := all.summarize(name), all.classicGroups[name] != nil || all.consumerGroups[name] != nil
+		s.addStarts(starts, index)
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumerMembers = all.consumerMembers(name)
-			reports = append(reports, groupWithOffsets{s, copyOffsets(o.offsetsOf(name))})
+			reports = append(reports, groupWithOffsets{
+				groupSummary: s, offsets: copyOffsets(o.offsetsOf(name)), starts: maps.Clone(starts.of(name)),
+				idle: idleTimeOf(&s, o, starts),
+			})
 		}
 	}
 	return reports, nil
+}
+
+// idleTimeOf returns how long a group has been unused. What a previous leader saw can be activityWriteInterval too old.
+func idleTimeOf(s *groupSummary, o *offsetStore, starts *startTable) time.Duration {
+	var times []time.Duration
+	if g := o.byGroup[s.name]; g != nil {
+		now := o.table.WallClock().Now()
+		times = append(times, now.Sub(g.lastActive), now.Sub(g.lastUsed))
+	}
+	if g := starts.byGroup[s.name]; g != nil {
+		times = append(times, time.Since(g.lastUsed))
+	}
+	if len(times) == 0 || len(s.classicMembers) > 0 || len(s.consumerMembers) > 0 {
+		return 0
+	}
+	return max(slices.Min(times), 0)
 }
 
 func (r *groupWithOffsets) stats(
@@ -155,7 +197,7 @@ func (r *groupWithOffsets) stats(
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing",
 		ProtocolType: r.protocolType, Protocol: r.protocolName, Generation: r.generation,
-		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
+		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{}, Idle: r.idle,
 	}
 	switch r.state {
 	case membership.Empty.String():
@@ -185,11 +227,18 @@ func (r *groupWithOffsets) stats(
 				Partition: i, Committed: noOffset.nextOffset, End: s.end, Member: owners[p],
 				ReplicaGroup: s.replicaGroup,
 			}
+			from, started := r.starts[p]
 			if committed && next >= 0 {
-				row.Committed, row.Lag = next, uint64(max(s.end-max(next, s.first), 0))
+				row.Committed, from, started = next, groupStart{offset: next, exact: true}, true
+			}
+			if started {
+				row.Lag = uint64(max(s.end-max(from.offset, s.first), 0))
 				out.Unreachable = s.appendIfStale(out.Unreachable)
 			}
-			if committed || row.Member != "" {
+			if started || row.Member != "" {
+				row.StartUnknown = !from.exact && row.Lag == 0 && s.end != max(s.first, 0)
+			}
+			if committed || started || row.Member != "" {
 				out.Partitions = append(out.Partitions, row)
 			}
 		}

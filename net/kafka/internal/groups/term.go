@@ -54,6 +54,7 @@ type leaderTerm struct {
 	lastTicket          membership.Ticket
 	offsets             *offsetStore // nil until first needed
 	catalog             *catalog     // nil until first needed
+	starts              startTable
 	warnedOffsetsFullAt time.Time
 }
 
@@ -303,6 +304,7 @@ func (t *leaderTerm) cleanUpGroups(topics func() topicIndex) {
 			}
 			expired = o.removeExpired(index, inUse, time.Since(t.startedAt) > offsetExpiryGrace)
 			t.catalog.removeIdleGroups(o)
+			t.starts.removeObsolete(o, index, inUse, time.Now())
 		}
 	})
 	if code == 0 {

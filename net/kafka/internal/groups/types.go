@@ -34,6 +34,11 @@ func (t *leaderTerm) groupExists(group string, o *offsetStore) bool {
 	return t.classicGroups[group] != nil || o.byGroup[group] != nil || t.typeOf(group) != classicType
 }
 
+func (t *leaderTerm) hasMembers(group string) bool {
+	g := t.classicGroups[group]
+	return (g != nil && g.State() != membership.Empty) || t.catalog.nonEmptyConsumerGroup(group) != nil
+}
+
 // subscribedTopics returns the topics of a group's members in both protocols.
 func (t *leaderTerm) subscribedTopics(group string) (topics []string) {
 	if g := t.classicGroups[group]; g != nil {

@@ -1,4 +1,4 @@
-// Package lag measures the time lag of Kafka groups: the age of the first message from each committed offset on.
+// Package lag measures the time lag of Kafka groups: the age of the first message from their positions on.
 //
 // That message may be on disk or in another replica group, and statistics cannot wait long for it. A Tracker therefore
 // keeps a sample for each lagging partition of each group. It works only when statistics are requested.
@@ -26,13 +26,17 @@ const (
 	positionsPerSearch = 32
 	searchTimeout      = 25 * time.Second
 	pruneInterval      = time.Minute
+	// minClockStep is the smallest step of the clock that is not taken for a delay.
+	minClockStep = 5 * time.Second
 )
 
 // Source is where a Tracker finds topics and messages.
 type Source struct {
 	// Context ends the refreshes, which outlive the calls that start them.
 	Context context.Context
-	Topic   func(name string) (*coord.Topic, bool)
+	// Now is the broker's time.
+	Now   time.Time
+	Topic func(name string) (*coord.Topic, bool)
 	// FindAges returns a result for each position in a replica group. An empty name means the local one.
 	FindAges func(ctx context.Context, replicaGroup string, at []stat.LogPosition) ([]stat.MessageAge, error)
 }
@@ -42,6 +46,8 @@ type Tracker struct {
 	mu       sync.Mutex
 	samples  map[sampleKey]sample
 	prunedAt time.Time
+	// The last call of Fill had the broker's time brokerTime at filledAt.
+	brokerTime, filledAt time.Time
 	// refreshes has the running refresh of each replica group, so that an unreachable one does not delay the others.
 	refreshes map[string]*refresh
 }
@@ -67,6 +73,7 @@ type refresh struct {
 
 // Fill sets the LagMs of the groups' partitions, where it is known within about twice refreshWait.
 func (t *Tracker) Fill(ctx context.Context, groups []stat.KafkaGroup, src Source) {
+	t.clearIfClockWasSet(src.Now)
 	outdated := t.applySamples(groups, src)
 	for range 2 { // the first wait may be for another caller's refresh
 		finished := false
@@ -101,6 +108,16 @@ func (t *Tracker) Clear() {
 	t.samples = nil
 }
 
+// clearIfClockWasSet drops the samples after a step of the broker's time, which changes the age of every message.
+func (t *Tracker) clearIfClockWasSet(brokerTime time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if step := brokerTime.Sub(t.brokerTime) - time.Since(t.filledAt); step.Abs() > minClockStep {
+		t.samples = nil
+	}
+	t.brokerTime, t.filledAt = brokerTime, time.Now()
+}
+
 // applySamples sets the lags from the current samples, and returns the searches that are needed, by replica group.
 func (t *Tracker) applySamples(groups []stat.KafkaGroup, src Source) map[string][]search {
 	t.mu.Lock()
@@ -119,7 +136,7 @@ func (t *Tracker) applySamples(groups []stat.KafkaGroup, src Source) map[string]
 			key := sampleKey{g.Group, topic.Incarnation, topic.ID, uint16(p.Partition)}
 			s, sampled := t.samples[key]
 			switch {
-			case isUnreachable(read, p):
+			case isUnreachable(read, p), p.StartUnknown:
 				continue
 			case p.Lag == 0:
 				p.LagMs = new(int64)

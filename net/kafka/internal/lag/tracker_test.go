@@ -54,7 +54,8 @@ func (r *rig) want(replicaGroup string, committed int64, want time.Duration) {
 	read := stat.KafkaTopic{Partitions: []stat.KafkaPartition{p}, Unreachable: []stat.Unreachable{{ReplicaGroup: "down"}}}
 	began := time.Now()
 	r.tracker.Fill(r.t.Context(), []stat.KafkaGroup{{Topics: []stat.KafkaTopic{read}}}, Source{
-		Context: r.t.Context(), FindAges: r.findAges, Topic: func(string) (*coord.Topic, bool) { return &r.topic, true },
+		Context: r.t.Context(), Now: time.Now(), FindAges: r.findAges,
+		Topic: func(string) (*coord.Topic, bool) { return &r.topic, true },
 	})
 	got := unknown
 	if ms := read.LagMs(); ms != nil {

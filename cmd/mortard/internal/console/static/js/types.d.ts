@@ -247,7 +247,7 @@ export interface GroupPage {
 
 export interface KafkaTopic {
   topic: string;
-  partitions: { partition: number; committed: number; end: number; lag: number; lag_ms?: number; member: string }[];
+  partitions: { partition: number; committed: number; end: number; lag: number; lag_ms?: number; start_unknown?: boolean; member: string }[];
   unreachable?: Unreachable[];
 }
 

@@ -16,8 +16,10 @@ const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => s
 /** @param {KafkaTopic[]} topics */
 function longestTimeLag(topics) {
   const partitions = topics.flatMap((t) => t.partitions);
-  if (partitions.some((p) => p.lag_ms === undefined)) return timeLag({});
-  return timeLag({ lag_ms: partitions.reduce((longest, p) => Math.max(longest, p.lag_ms ?? 0), 0) });
+  const ms = partitions.reduce((longest, p) => Math.max(longest, p.lag_ms ?? 0), 0);
+  // An unknown start does not hide that another partition is late.
+  const unknown = partitions.some((p) => p.lag_ms === undefined && !(p.start_unknown && ms > 0));
+  return timeLag(unknown ? {} : { lag_ms: ms });
 }
 
 /** @param {KafkaTopic[]} topics */

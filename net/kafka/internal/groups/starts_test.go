@@ -1,0 +1,139 @@
+package groups
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+func TestStarts_OnlyTheFirstConsumerMovesOneForward(t *testing.T) {
+	var s startTable
+	p, now := partition{}, time.Now()
+	want := func(group string, offset int64, exact bool) {
+		t.Helper()
+		if got := s.of(group)[p]; got.offset != offset || got.exact != exact {
+			t.Errorf("%s starts at %+v, want %d", group, got, offset)
+		}
+	}
+	s.noteAssigned("latest", p, 10, now)
+	want("latest", 10, false)
+	s.noteFirstFetch("latest", p, 12, now)
+	s.noteAssigned("latest", p, 20, now) // it is restarted
+	s.noteFirstFetch("latest", p, 20, now)
+	want("latest", 12, true)
+
+	for group, restartsAt := range map[string]int64{"earliest": 0, "skips": 20} {
+		s.noteAssigned(group, p, 10, now) // by a new leader
+		s.noteFirstFetch(group, p, restartsAt, now.Add(time.Minute))
+	}
+	want("earliest", 0, true)
+	want("skips", 10, true)
+}
+
+func TestStarts_AreBounded(t *testing.T) {
+	var s startTable
+	s.noteAssigned(consoleGroupPrefix+"1", partition{}, 0, time.Now())
+	for i := range maxGroups + 1 {
+		s.noteAssigned(fmt.Sprint(i), partition{}, 0, time.Now())
+	}
+	for i := range uint64(maxStarts) {
+		s.noteAssigned("0", partition{incarnation: i}, 0, time.Now())
+	}
+	if s.count != maxStarts || len(s.byGroup) != maxGroups || s.of(consoleGroupPrefix+"1") != nil {
+		t.Errorf("%d groups have %d starts", len(s.byGroup), s.count)
+	}
+	s.removeGroup("0")
+	if s.count != maxGroups-1 {
+		t.Errorf("%d starts are left", s.count)
+	}
+}
+
+type oneTopic struct{}
+
+func (oneTopic) Topic(id uint16) (*coord.Topic, bool) { return new(coord.Topic), id == 0 }
+
+func TestStarts_EndWithACommitTheirTopicOrADayWithoutUse(t *testing.T) {
+	var s startTable
+	now := time.Now()
+	for _, group := range []string{"committed", "abandoned", "hung"} {
+		s.noteAssigned(group, partition{}, 0, now.Add(-startRetention-time.Second))
+	}
+	s.noteAssigned("crashing", partition{}, 0, now.Add(-time.Hour))
+	s.noteAssigned("deleted", partition{topicID: 1}, 0, now)
+	o := &offsetStore{byGroup: map[string]*groupOffsets{"committed": {partitions: map[partition]committedOffset{{}: {}}}}}
+	s.removeObsolete(o, oneTopic{}, func(group string) bool { return group == "hung" }, now)
+	if s.count != 2 || s.of("hung") == nil || s.of("crashing") == nil {
+		t.Errorf("%v remain", s.byGroup)
+	}
+}
+
+func TestStats_CountFromTheStartUntilTheFirstCommit(t *testing.T) {
+	topics := map[string]*coord.TopicStats{"t": {Name: "t", Parts: []coord.PartitionStats{{FirstSeq: 3, LastSeq: 10}}}}
+	for name, c := range map[string]struct {
+		start     groupStart
+		committed []offsetCopy
+		want      stat.KafkaPartition
+	}{
+		"from the earliest":  {groupStart{offset: 0, exact: true}, nil, stat.KafkaPartition{Committed: -1, Lag: 8}},
+		"from the latest":    {groupStart{offset: 10, exact: true}, nil, stat.KafkaPartition{Committed: -1}},
+		"assigned earlier":   {groupStart{offset: 7}, nil, stat.KafkaPartition{Committed: -1, Lag: 3}},
+		"assigned, no new":   {groupStart{offset: 10}, nil, stat.KafkaPartition{Committed: -1, StartUnknown: true}},
+		"committed since":    {groupStart{offset: 7}, []offsetCopy{{nextOffset: 10}}, stat.KafkaPartition{Committed: 10}},
+		"cleared its offset": {groupStart{offset: 7}, []offsetCopy{{nextOffset: -1}}, stat.KafkaPartition{Committed: -1, Lag: 3}},
+	} {
+		r := groupWithOffsets{
+			groupSummary: groupSummary{topics: []string{"t"}}, offsets: c.committed, starts: map[partition]groupStart{{}: c.start},
+		}
+		c.want.End = 10
+		if got := r.stats(topics, topicSource{registry: new(coord.Registry)}, nil).Topics[0].Partitions[0]; got != c.want {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+func TestLookups_NeedAFetchFromTheListedOffset(t *testing.T) {
+	for name, c := range map[string]struct {
+		groups []string
+		listed []int64
+		// fetcher is the client id of the Fetch, which asks for offset 5 after the pause.
+		fetcher string
+		pause   time.Duration
+		want    map[string]int64
+	}{
+		"a consumer":               {[]string{"a"}, []int64{5}, "app", 0, map[string]int64{"a": 5}},
+		"it asks for both ends":    {[]string{"a"}, []int64{0, 5}, "app", 0, map[string]int64{"a": 5}},
+		"a tool that watches lag":  {[]string{"a"}, []int64{5}, "another", 0, nil},
+		"a consumer further on":    {[]string{"a"}, []int64{0}, "app", 0, nil},
+		"too late":                 {[]string{"a"}, []int64{5}, "app", lookupLifetime, nil},
+		"two groups at one offset": {[]string{"a", "b"}, []int64{5, 5}, "app", 0, map[string]int64{"a": 5, "b": 5}},
+		"two groups that differ":   {[]string{"a", "b"}, []int64{0, 5}, "app", 0, nil},
+		"one of two has listed":    {[]string{"a", "b"}, []int64{5}, "app", 0, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			got, app, topic := map[string]int64{}, &api.Call{ClientID: "app"}, new(coord.Topic)
+			l := newLookups(func(group string, _ partition, offset int64) { got[group] = offset })
+			for _, group := range c.groups {
+				l.begin(app, group, partition{}, -1)
+			}
+			for _, offset := range c.listed {
+				l.NoteListed(app, topic, 0, offset)
+			}
+			time.Sleep(c.pause)
+			l.removeExpired()
+			if fetcher := (&api.Call{ClientID: c.fetcher}); l.Awaits(fetcher) {
+				l.NoteFetch(fetcher, topic, 0, 5)
+			}
+			time.Sleep(lookupLifetime)
+			l.removeExpired()
+			if !maps.Equal(got, c.want) || l.count.Load() != 0 || len(l.byClient) != 0 {
+				t.Errorf("%s: found %v, and kept %v", name, got, l.byClient)
+			}
+		})
+	}
+}
