@@ -84,6 +84,8 @@ upgrade:
 monitoring:
   serviceMonitor: false
   rules: false
+  # Consumer groups that may be late without an alert, such as a nightly job. Each is a regular expression.
+  batchGroups: []
   dashboard: false
   # Labels by which your Prometheus selects the ServiceMonitor and the rules.
   labels: {}

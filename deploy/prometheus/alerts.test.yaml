@@ -668,7 +668,7 @@ tests:
           - exp_labels: {severity: warning, instance: bad, topic: t, group: g, reason: no_members}
             exp_annotations: {summary: 'group g of topic t has messages but no consumers'}
 
-  - name: a late group alerts, unless it is paused, has no members or is a work queue
+  - name: a late group alerts, with or without members, unless it is paused or is a work queue
     interval: 1m
     input_series:
       - {series: 'mortarmq_group_lag_seconds', values: '0+60x30'}
@@ -701,12 +701,37 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, topic: t, group: late}
             exp_annotations: {summary: 'group late is over 5 minutes late on topic t; see mortarmq groups describe'}
+          - exp_labels: {severity: warning, topic: t, group: empty}
+            exp_annotations: {summary: 'group empty is over 5 minutes late on topic t; see mortarmq groups describe'}
       - {alertname: MortarMQKafkaGroupLate, eval_time: 15m, exp_alerts: []}
       - alertname: MortarMQKafkaGroupLate
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, topic: t, group: late}
             exp_annotations: {summary: 'Kafka group late is over 5 minutes late on topic t; see mortarmq groups describe'}
+          - exp_labels: {severity: warning, topic: t, group: empty}
+            exp_annotations: {summary: 'Kafka group empty is over 5 minutes late on topic t; see mortarmq groups describe'}
+
+  - name: a large backlog is no alert if its group is marked, abandoned or paused, or if it is not due
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq:batch_group{group="nightly"}', values: '1x70'}
+      - {series: 'mortarmq_group_due{topic="t", group="nightly"}', values: '20000+100x70'}
+      - {series: 'mortarmq_kafka_group_lag{topic="t", group="nightly"}', values: '20000+100x70'}
+      - {series: 'mortarmq_kafka_group_rebalances_total{group="nightly"}', values: '0+2x70'}
+      - {series: 'mortarmq_group_retention_held_bytes{topic="t", group="nightly"}', values: '1x70'}
+      - {series: 'mortarmq_group_stalled{topic="t", group="nightly", reason="stuck_key"}', values: '1x70'}
+      - {series: 'mortarmq_group_due{topic="t", group="abandoned"}', values: '20000+100x70'}
+      - {series: 'mortarmq_group_idle_seconds{topic="t", group="abandoned"}', values: '90000+60x70'}
+      - {series: 'mortarmq_kafka_group_lag{topic="t", group="kafka"}', values: '20000+100x70'}
+      - {series: 'mortarmq_kafka_group_idle_seconds{group="kafka"}', values: '90000+60x70'}
+      - {series: 'mortarmq_group_due{topic="t", group="paused"}', values: '20000+100x70'}
+      - {series: 'mortarmq_group_paused{topic="t", group="paused"}', values: '1x70'}
+      - {series: 'mortarmq_group_due{topic="t", group="delayed"}', values: '20000+100x70'}
+      - {series: 'mortarmq_group_stalled{topic="t", group="delayed", reason="no_members"}', values: '1x70'}
+      - {series: 'mortarmq_group_lag_seconds{topic="t", group="delayed"}', values: '0x70'}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 65m, exp_samples: []}
 
   - name: an old job alerts, unless its queue is paused or is draining at its limit
     interval: 1m

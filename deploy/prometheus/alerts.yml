@@ -1,14 +1,27 @@
 # Alerting rules for Prometheus: list this file in rule_files.
 # docs/reference/monitoring.md#alerts says what to do about each alert.
-# To test a change: promtool test rules alerts.test.yaml
+# To test a change: promtool test rules *.test.yaml
 #
 # Which scrape a rule needs (see scrape.yml):
 #   Needs: topics   It covers only the topics that have series of their own.
 #   Needs: totals   It works with scope=totals, but then cannot name the topic or group.
 # The other rules work with every scrape.
+#
+# No alert names a consumer group for which your own rules record mortarmq:batch_group. See
+# docs/operating/monitoring.md#late-consumers.
 groups:
   - name: mortarmq
     rules:
+      # A consumer group is abandoned if no consumer has used it for a day. A new leader counts a native group's idle
+      # time from zero, so the first part compares its changes of membership with those of a day ago.
+      - record: mortarmq:abandoned_group
+        expr: >-
+          group by (job, namespace, topic, group) (
+          (max by (job, namespace, topic, group) (mortarmq_group_membership_changes_total{group!=""})
+          == max by (job, namespace, topic, group) (last_over_time(mortarmq_group_membership_changes_total[1h] offset 1d))
+          unless on (job, namespace, topic, group) mortarmq_group_members > 0)
+          or mortarmq_group_idle_seconds{group!=""} > 86400
+          or (mortarmq_kafka_group_lag{group!=""} and ignoring (topic) mortarmq_kafka_group_idle_seconds > 86400))
       # A target that is down counts as a broker if its job name says so, or if it has served MortarMQ metrics in the last week.
       - alert: MortarMQUnhealthy
         expr: >-
@@ -137,14 +150,21 @@ groups:
       # mortarmq_group_lag does not suit this alert: it also counts acknowledged messages that follow a delayed one.
       # Needs: topics
       - alert: MortarMQLag
-        expr: min_over_time(mortarmq_group_due{group!=""}[10m]) > 10000 and deriv(mortarmq_group_due[10m]) > 0
+        expr: >-
+          min_over_time(mortarmq_group_due{group!=""}[10m]) > 10000 and deriv(mortarmq_group_due[10m]) > 0
+          unless mortarmq_group_paused == 1
+          unless on (job, namespace, topic, group) mortarmq_group_lag_seconds == 0
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'group {{ $labels.group }} is falling behind on topic {{ $labels.topic }}'
       # Needs: totals
       - alert: MortarMQRetentionHeld
-        expr: mortarmq_group_retention_held_bytes > 0
+        expr: >-
+          mortarmq_group_retention_held_bytes > 0
+          unless on (group) mortarmq:batch_group
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -211,7 +231,10 @@ groups:
           summary: '{{ $labels.instance }} is throttled by its CPU quota; raise or remove the limit'
       # Needs: topics
       - alert: MortarMQKafkaLag
-        expr: min_over_time(mortarmq_kafka_group_lag{group!=""}[10m]) > 10000 and deriv(mortarmq_kafka_group_lag[10m]) > 0
+        expr: >-
+          min_over_time(mortarmq_kafka_group_lag{group!=""}[10m]) > 10000 and deriv(mortarmq_kafka_group_lag[10m]) > 0
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -304,33 +327,45 @@ groups:
           summary: '{{ $labels.instance }} refuses connections at its limit; see mortarmq connections'
       # Needs: totals
       - alert: MortarMQGroupBlocked
-        expr: mortarmq_group_stalled{reason=~"stuck_key|unreadable|open_limit|dead_letters"} > 0
+        expr: >-
+          mortarmq_group_stalled{reason=~"stuck_key|unreadable|open_limit|dead_letters"} > 0
+          unless on (group) mortarmq:batch_group
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} is not moving: {{ $labels.reason }}; see mortarmq groups describe'
+      # After a restart, delayed messages can count as due. The time lag is exact, but its total omits Kafka groups.
       # Needs: totals
       - alert: MortarMQGroupWithoutConsumers
-        expr: mortarmq_group_stalled{reason="no_members"} > 0
+        expr: >-
+          mortarmq_group_stalled{reason="no_members"} > 0
+          unless ignoring (reason) mortarmq_group_lag_seconds{group=~".+"} == 0
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} has messages but no consumers'
       # Set the age to what your consumers may be late. Work queues have MortarMQOldJob, which allows for their limits.
+      # Members do not matter: a consumer in a crash loop is rarely one, and one that assigns its own partitions never.
       # Needs: topics
       - alert: MortarMQGroupLate
         expr: >-
           mortarmq_group_lag_seconds{group!=""} > 300
-          and mortarmq_group_members > 0
           unless mortarmq_group_paused == 1
           unless mortarmq_group_oldest_due_seconds
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'group {{ $labels.group }} is over 5 minutes late on topic {{ $labels.topic }}; see mortarmq groups describe'
       # Needs: topics
       - alert: MortarMQKafkaGroupLate
-        expr: mortarmq_kafka_group_lag_seconds{group!=""} > 300 and ignoring (topic) mortarmq_kafka_group_members > 0
+        expr: >-
+          mortarmq_kafka_group_lag_seconds{group!=""} > 300
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -344,6 +379,8 @@ groups:
           unless mortarmq_group_paused == 1
           unless ignoring (limit) (
           max_over_time(mortarmq_group_limited[30m]) > 0 and ignoring (limit) resets(mortarmq_group_lag[30m]) > 0)
+          unless on (job, namespace, topic, group) mortarmq:abandoned_group
+          unless on (group) mortarmq:batch_group
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -379,7 +416,9 @@ groups:
           summary: '{{ $labels.instance }} does not hear from a replica group of its Kafka cluster; see mortarctl status'
       # Needs: topics
       - alert: MortarMQKafkaRebalancing
-        expr: increase(mortarmq_kafka_group_rebalances_total{group!=""}[10m]) > 10
+        expr: >-
+          increase(mortarmq_kafka_group_rebalances_total{group!=""}[10m]) > 10
+          unless on (group) mortarmq:batch_group
         for: 20m
         labels: {severity: warning}
         annotations:

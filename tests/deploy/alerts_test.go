@@ -14,5 +14,6 @@ import (
 func TestInteropAlerts_PassTheirRuleTests(t *testing.T) {
 	dir := filepath.Join(doctest.Root(t), "deploy", "prometheus")
 	mustRun(t, exec.Command("promtool", "check", "rules", filepath.Join(dir, "alerts.yml")))
-	mustRun(t, exec.Command("promtool", "test", "rules", filepath.Join(dir, "alerts.test.yaml")))
+	mustRun(t, exec.Command("promtool", "test", "rules",
+		filepath.Join(dir, "alerts.test.yaml"), filepath.Join(dir, "abandoned.test.yaml")))
 }

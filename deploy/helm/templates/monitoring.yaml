@@ -33,7 +33,13 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{ toJson $labels }}
-spec: {{ .Files.Get "files/alerts.yml" | fromYaml | toJson }}
+{{- $rules := .Files.Get "files/alerts.yml" | fromYaml }}
+{{- with .Values.monitoring.batchGroups }}
+{{- $expr := printf "group by (group) ({__name__=~\"mortarmq_(kafka_)?group_lag\", group=~%q})" (join "|" .) }}
+{{- $marks := dict "name" "mortarmq-batch-groups" "rules" (list (dict "record" "mortarmq:batch_group" "expr" $expr)) }}
+{{- $_ := set $rules "groups" (prepend $rules.groups $marks) }}
+{{- end }}
+spec: {{ toJson $rules }}
 {{- end }}
 {{- if .Values.monitoring.dashboard }}
 ---
