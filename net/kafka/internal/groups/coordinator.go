@@ -60,7 +60,8 @@ type Coordinator struct {
 	patterns         patternCache
 	admission        admission
 
-	lookUpRemoteExtent RemoteExtentFunc
+	// remoteExtentFunc is set after the coordinator has begun to run.
+	remoteExtentFunc atomic.Pointer[RemoteExtentFunc]
 
 	// corruption is a copy of the current list of corrupt groups. Health checks read it, and must not wait for a lock.
 	corruption atomic.Pointer[CorruptGroups]

@@ -17,7 +17,17 @@ type RemoteExtentFunc func(r *protocol.TopicRoute, partition int) (extent coord.
 
 // SetRemoteExtentFunc sets the function that looks up the extents of other replica groups' partitions. Call it before
 // Stats.
-func (co *Coordinator) SetRemoteExtentFunc(f RemoteExtentFunc) { co.lookUpRemoteExtent = f }
+func (co *Coordinator) SetRemoteExtentFunc(f RemoteExtentFunc) { co.remoteExtentFunc.Store(&f) }
+
+// lookUpRemoteExtent is a RemoteExtentFunc. It knows no extent until SetRemoteExtentFunc has been called.
+func (co *Coordinator) lookUpRemoteExtent(
+	r *protocol.TopicRoute, partition int,
+) (extent coord.PartitionStats, known, outdated bool) {
+	if f := co.remoteExtentFunc.Load(); f != nil {
+		return (*f)(r, partition)
+	}
+	return extent, false, false
+}
 
 // partitionCount returns how many partitions Kafka groups see in a topic.
 func partitionCount(t *coord.TopicStats) int {
