@@ -264,7 +264,7 @@ func TestInteropChart_ArchiveHasItsImageTheRulesAndTheDashboard(t *testing.T) {
 func TestInteropChart_MarksBatchGroups(t *testing.T) {
 	t.Parallel()
 	o := parseObjects(t, mustRun(t, exec.Command(helmProgram(), "template", "mortarmq", deployPath(t, "helm"),
-		"--set", "monitoring.rules=true", "--set-json", `monitoring.batchGroups=["nightly-.*", "a\\.b"]`)))
+		"--set", "image=a/b:c,monitoring.rules=true", "--set-json", `monitoring.batchGroups=["nightly-.*", "a\\.b"]`)))
 	spec := field(o["PrometheusRule/mortarmq"], "spec")
 	want := `group by (group) ({__name__=~"mortarmq_(kafka_)?group_lag", group=~"nightly-.*|a\\.b"})`
 	if rule := field(spec, "groups", 0, "rules", 0); field(rule, "record") != "mortarmq:batch_group" || field(rule, "expr") != want {
