@@ -55,6 +55,13 @@ func TestSim_TheFinalReaderDoesNotHoldBackDelayedMessages(t *testing.T) {
 	}
 }
 
+// This seed once gave a run in which a host is suspended while the writeback of its last message is deferred.
+func TestSim_RetentionRemovesAMessageWhoseWritebackWasDeferred(t *testing.T) {
+	if r := Run(Options{Seed: 860736986, Logs: -1}); r.Failure != "" {
+		t.Error(r.Trace)
+	}
+}
+
 // This seed once gave a run in which a node continues alone after it has caught up only one of its journals.
 func TestSim_ASurvivorServesTheMessagesAfterAHole(t *testing.T) {
 	if r := Run(Options{Seed: 7000188, Logs: -1}); r.Failure != "" {

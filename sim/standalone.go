@@ -68,6 +68,10 @@ func runStandalone(w *world) {
 	for i := 0; i < clockEventsEach && w.failed == ""; i++ {
 		events[w.rng.IntN(len(events))]()
 	}
+	if w.defersWriteback() {
+		// Retention sees only the messages that are in their files.
+		w.run(w.now+longestIdleDeferral, nil)
+	}
 	w.freezeAll(year, true)
 	r.load.checkDrained()
 }
