@@ -88,12 +88,13 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 	}
 	othersCanCommit := !fullFollowerMayBlockCommits(n)
 	for log := range n.leadership.logProgress {
-		awaitingCommit := n.leadership.logProgress[log].awaitingCommit
-		if !awaitingCommit && n.leadership.readOnly {
-			continue // the log keeps its count, because its probe round may not get through either
+		// Only onCommit restarts this count. A catch-up may carry even the probe round, and the leader then accepts writes
+		// that it cannot commit.
+		if !n.leadership.logProgress[log].awaitingCommit {
+			continue
 		}
 		limit := stepDownQuorumTimeoutMultiple * n.cfg.QuorumTimeout
-		if overdue(&w.withoutCommitByLog[log], awaitingCommit, othersCanCommit, limit) {
+		if overdue(&w.withoutCommitByLog[log], true, othersCanCommit, limit) && n.leadership.readOnly {
 			cause = outageCause{event: EventMuffled}
 		}
 	}

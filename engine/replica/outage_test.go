@@ -123,6 +123,16 @@ func (s *nodeRig) reportLog(log int, last, commit Index) {
 	})
 }
 
+// recoverAt lets a read-only leader serve again, by committing both logs and their probe rounds at last.
+func (s *nodeRig) recoverAt(last Index) {
+	s.t.Helper()
+	s.progress(last, last)
+	s.do(func(now time.Duration) { s.n.Probed(now, s.n.persistentState.Promised, []Index{last, last}) })
+	if s.n.leadership.readOnly {
+		s.t.Fatal("the leader is still read-only")
+	}
+}
+
 func TestOutage_OnlyCommitsOfAWritableLeaderRestartTheCount(t *testing.T) {
 	full := Space{Full: true}
 	firstLogFull := []DeviceSpace{{full, []int{0}}, {roomy, []int{1}}}
@@ -136,6 +146,27 @@ func TestOutage_OnlyCommitsOfAWritableLeaderRestartTheCount(t *testing.T) {
 		},
 		"a catch-up commits every round, but the next one stalls": {
 			eachSecond: func(s *nodeRig, second Index) { s.reportLog(0, 10+second/8, 9+(second+1)/8) }, resigns: true,
+		},
+		"a catch-up commits the probe round, but no write": {
+			eachSecond: func(s *nodeRig, second Index) {
+				switch {
+				case second < 5:
+					s.reportLog(0, 10, 9)
+				case second == 5:
+					s.recoverAt(10)
+				default:
+					s.reportLog(0, 11, 10)
+				}
+			},
+			resigns: true,
+		},
+		"the log recovers, and commits writes": {
+			eachSecond: func(s *nodeRig, second Index) {
+				if second == 9 {
+					s.recoverAt(10)
+				}
+				s.reportLog(0, max(second+2, 10), max(second+1, 9))
+			},
 		},
 		"a slow log keeps the leader writable": {
 			eachSecond: func(s *nodeRig, second Index) { s.reportLog(0, 100, 9+second) },
