@@ -14,7 +14,7 @@ const (
 	readmeHeader  = "| Producer to consumer at 1,000 messages/s: p50 / p99, ms | MortarMQ | Kafka, also flushing |\n" +
 		"|---|---|---|\n"
 	// Each line of a part begins with its prefix.
-	readmeKafkaPrefix  = "| Short turns"
+	readmeKafkaPrefix  = "| Short runs"
 	readmeSteadyPrefix = "| Two minutes"
 	// unclearText replaces a figure of Kafka from which MortarMQ's does not clearly differ.
 	unclearText = "unclear"

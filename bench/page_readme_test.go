@@ -36,7 +36,7 @@ func twoHeadlineRuns(first, second []float64) []Results {
 func TestReadme_EachRunReplacesOnlyItsOwnLines(t *testing.T) {
 	kafka, steady := twoHeadlineRuns([]float64{1, 4, 8}, []float64{1, 2, 8}), []Results{steadyRun(1, 3, 5, 7)}
 	const want = "\n" + readmeHeader +
-		"| Short turns with the Kafka client franz-go | 1.00 / 1.00 | 2.00 / 2.00 |\n" +
+		"| Short runs with the Kafka client franz-go | 1.00 / 1.00 | 2.00 / 2.00 |\n" +
 		"| Two minutes on 4 partitions with our Go client | 1.00 / 1.00 | not compared |\n" +
 		"| Two minutes on 10,000 partitions with our Go client | 3.00 / 3.00 | not compared |\n" +
 		"\nThe rows come from separate runs on machines with 2 CPUs, which also ran the clients.\n\n"

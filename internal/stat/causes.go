@@ -45,7 +45,7 @@ var (
 	CauseReadOnly = newCause("read_only", "frozen", "the broker is read-only or fenced",
 		"Check 'mortarmq cluster status' and the broker's log.")
 	CauseNoMembers = newCause("no_members", "no_members", "no consumer is connected",
-		"Start a consumer, or delete the group if nobody needs it.")
+		"Start a consumer, or find out why yours exits or hangs. Delete the group if nobody needs it.")
 	CauseUnreadable = newCause("unreadable", "unreadable", "a partition cannot be read",
 		"The broker's log names the files.")
 	CauseStuckKey = newCause("stuck_key", "order", "a key is stuck on an unfinished message",
@@ -60,7 +60,7 @@ var (
 		"Check that the consumer reads, and check its token, its quota, its bandwidth and the broker's memory.")
 	CauseConsumers = newCause("no_credit", "consumers", "the consumers are busy, or do not ask for more",
 		"Look for a consumer that has stopped, hangs or is slow. "+
-			"Otherwise raise the concurrency or credit, or add consumers and, if they would be spares, partitions.")
+			"Otherwise raise the concurrency or a native consumer's credit, or add consumers and, if they would be spares, partitions.")
 	CauseTransaction = newCause("open_transaction", "open_transaction", "a Kafka transaction is open",
 		"Make its producer commit or abort it, or wait for its timeout. Kafka consumers wait only with read_committed.")
 	CauseDelayed = newCause("delayed", "delayed", "delayed messages hold back later ones",
