@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
@@ -90,7 +91,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
 	}
 	total := fmt.Sprint(lag)
-	if len(unreachable) > 0 {
+	if len(unreachable) > 0 || slices.ContainsFunc(rows, func(r kafkaPartitionRow) bool { return r.StartUnknown }) {
 		total = fmt.Sprintf("unknown (at least %d)", lag)
 	}
 	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %s, type %s\n",

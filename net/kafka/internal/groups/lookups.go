@@ -41,10 +41,26 @@ type clientKey struct{ host, id uint64 }
 
 // lookup is a client's search for its position in one partition. Several consumers may look like one client.
 type lookup struct {
-	groups []string
+	groups []askedGroup
 	// offsets has the positions that the client has been told.
 	offsets   []int64
 	startedAt time.Time
+}
+
+// askedGroup is a group whose offset a client has asked for. closed is the Done channel of that connection.
+type askedGroup struct {
+	name   string
+	closed <-chan struct{}
+}
+
+// hasLeft reports whether the client has disconnected, as a tool does. A consumer stays connected to its coordinator.
+func (g askedGroup) hasLeft() bool {
+	select {
+	case <-g.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 func newLookups(found func(group string, p partition, offset int64)) *Lookups {
@@ -73,8 +89,9 @@ func (l *Lookups) begin(c *api.Call, group string, p partition, committed int64)
 		l.count.Add(1)
 	}
 	pending.startedAt = time.Now()
-	if len(pending.groups) < maxLookupEntries && !slices.Contains(pending.groups, group) {
-		pending.groups = append(pending.groups, group)
+	pending.groups = slices.DeleteFunc(pending.groups, func(g askedGroup) bool { return g.name == group })
+	if len(pending.groups) < maxLookupEntries {
+		pending.groups = append(pending.groups, askedGroup{group, c.Context.Done()})
 	}
 	if committed >= 0 {
 		pending.addOffset(committed)
@@ -120,7 +137,7 @@ func (l *Lookups) NoteListed(c *api.Call, topic *coord.Topic, index int32, offse
 // NoteFetch records the offset from which a client fetches.
 func (l *Lookups) NoteFetch(c *api.Call, topic *coord.Topic, index int32, offset int64) {
 	p, _ := partitionOf(topic, index)
-	var groups []string
+	var groups []askedGroup
 	l.mu.Lock()
 	client := l.keyOf(c)
 	if pending := l.byClient[client][p]; pending != nil && pending.isSettledBy(offset) {
@@ -129,7 +146,9 @@ func (l *Lookups) NoteFetch(c *api.Call, topic *coord.Topic, index int32, offset
 	}
 	l.mu.Unlock()
 	for _, group := range groups {
-		l.found(group, p, offset)
+		if !group.hasLeft() {
+			l.found(group.name, p, offset)
+		}
 	}
 }
 
@@ -162,6 +181,9 @@ func (co *Coordinator) noteFirstFetch(group string, p partition, offset int64) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.hasMembers(group) && !t.starts.expectsFirstFetch(group, p, time.Now()) {
+		return // no member is about to read, so the requests came from other programs with one address and client id
+	}
 	if o := t.cachedOffsets(); o != nil {
 		t.noteUse(o, group)
 		if !o.hasOffset(group, p) {

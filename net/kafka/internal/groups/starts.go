@@ -15,6 +15,8 @@ const (
 	// startRetention is how long starts outlive the last use of their group. The alert rules take a group for abandoned
 	// after the same time.
 	startRetention = 24 * time.Hour
+	// maxFirstFetchDelay is how long after its assignment a member may begin to read, and still be recognized.
+	maxFirstFetchDelay = time.Minute
 	// consoleGroupPrefix begins the names that Kafka's console consumer makes up. It commits nothing in such a group,
 	// and never returns to it.
 	consoleGroupPrefix = "console-consumer-"
@@ -27,6 +29,8 @@ type groupStart struct {
 	// assigned, and the consumer may have begun earlier.
 	exact   bool
 	notedAt time.Time
+	// assignedAt is when a member got the partition, until it begins to read.
+	assignedAt time.Time
 }
 
 // startTable has the starts of all groups. Its zero value is ready. leaderTerm.mu guards it.
@@ -58,6 +62,19 @@ func (s *startTable) noteAssigned(group string, p partition, end int64, now time
 	if g := s.byGroup[group]; g != nil {
 		g.protocolType, g.lastUsed = consumerProtocolType, now
 	}
+}
+
+// expectFirstFetch records that a member is about to read a partition that has a start.
+func (s *startTable) expectFirstFetch(group string, p partition, now time.Time) {
+	if at, known := s.of(group)[p]; known {
+		at.assignedAt = now
+		s.byGroup[group].partitions[p] = at
+	}
+}
+
+// expectsFirstFetch reports whether a member has just got the partition, and has not begun to read it.
+func (s *startTable) expectsFirstFetch(group string, p partition, now time.Time) bool {
+	return now.Sub(s.of(group)[p].assignedAt) < maxFirstFetchDelay
 }
 
 // noteFirstFetch records where a consumer has begun to read. Only the first consumer after the assignment can move the

@@ -61,6 +61,7 @@ func (co *Coordinator) noteAssignment(c *api.Call, t *leaderTerm, group string, 
 	t.mu.Lock()
 	t.noteUse(o, group)
 	for p := range assigned {
+		t.starts.expectFirstFetch(group, p, time.Now())
 		if _, started := t.starts.of(group)[p]; started || o.hasOffset(group, p) {
 			delete(assigned, p)
 		}
@@ -70,6 +71,11 @@ func (co *Coordinator) noteAssignment(c *api.Call, t *leaderTerm, group string, 
 		if end, known := co.endOf(c, p.findTopic(c.View.Registry), int32(p.index)); known {
 			t.noteAssigned(group, p, end)
 		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for p := range assigned {
+		t.starts.expectFirstFetch(group, p, time.Now())
 	}
 }
 

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"testing"
@@ -34,6 +35,24 @@ func TestStarts_OnlyTheFirstConsumerMovesOneForward(t *testing.T) {
 	}
 	want("earliest", 0, true)
 	want("skips", 10, true)
+}
+
+func TestStarts_ExpectOneFetchAfterEachAssignment(t *testing.T) {
+	var s startTable
+	p, now := partition{}, time.Now()
+	want := func(when string, at time.Time, expected bool) {
+		t.Helper()
+		if s.expectsFirstFetch("g", p, at) != expected {
+			t.Errorf("%s, expected is %t", when, !expected)
+		}
+	}
+	s.noteAssigned("g", p, 10, now)
+	want("after a change of leader", now, false)
+	s.expectFirstFetch("g", p, now)
+	want("after an assignment", now, true)
+	want("much later", now.Add(maxFirstFetchDelay), false)
+	s.noteFirstFetch("g", p, 10, now)
+	want("once the member reads", now, false)
 }
 
 func TestStarts_AreBounded(t *testing.T) {
@@ -97,6 +116,17 @@ func TestStats_CountFromTheStartUntilTheFirstCommit(t *testing.T) {
 	}
 }
 
+func TestLookups_IgnoreAClientThatHasDisconnected(t *testing.T) {
+	connection, disconnect := context.WithCancel(t.Context())
+	tool, topic := &api.Call{Context: connection}, new(coord.Topic)
+	l := newLookups(func(group string, _ partition, _ int64) { t.Errorf("%s has got a start", group) })
+	l.begin(tool, "mistyped", partition{}, -1)
+	disconnect()
+	reader := &api.Call{Context: t.Context()}
+	l.NoteListed(reader, topic, 0, 0)
+	l.NoteFetch(reader, topic, 0, 0)
+}
+
 func TestLookups_NeedAFetchFromTheListedOffset(t *testing.T) {
 	for name, c := range map[string]struct {
 		groups []string
@@ -116,7 +146,7 @@ func TestLookups_NeedAFetchFromTheListedOffset(t *testing.T) {
 		"one of two has listed":    {[]string{"a", "b"}, []int64{5}, "app", 0, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			got, app, topic := map[string]int64{}, &api.Call{ClientID: "app"}, new(coord.Topic)
+			got, app, topic := map[string]int64{}, &api.Call{Context: t.Context(), ClientID: "app"}, new(coord.Topic)
 			l := newLookups(func(group string, _ partition, offset int64) { got[group] = offset })
 			for _, group := range c.groups {
 				l.begin(app, group, partition{}, -1)
