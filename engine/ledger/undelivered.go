@@ -7,6 +7,8 @@ type Undelivered struct {
 	Count uint64
 	// Oldest is the first of those that have had no delay or backoff, or 0.
 	Oldest Sequence
+	// BehindKeys counts those that wait for an earlier message of their key.
+	BehindKeys uint64
 	// Overdue is the longest time since a delay, a backoff or the wait for a key ended.
 	Overdue time.Duration
 }
@@ -23,6 +25,9 @@ func (x Inspector) Undelivered(now time.Duration) (u Undelivered) {
 			continue
 		}
 		u.Count++
+		if e.state == keyBlocked {
+			u.BehindKeys++
+		}
 		switch {
 		case e.state.awaitsDueTime() && e.dueAt != 0:
 			u.Overdue = max(u.Overdue, now-w.clock.dueTime(e)-deadlineQuantum) // dueAt may be rounded down
