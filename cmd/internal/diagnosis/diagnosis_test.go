@@ -307,6 +307,9 @@ func TestDiagnose_NamesTheCause(t *testing.T) {
 		if (r.Remedy == "") != (r.Cause == CauseNone) {
 			t.Errorf("%s: the cause %s has the remedy %q", name, r.Cause, r.Remedy)
 		}
+		if r.Waits == nil {
+			t.Errorf("%s: the waits would be null in JSON, and not a list", name)
+		}
 	}
 }
 

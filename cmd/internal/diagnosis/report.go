@@ -122,7 +122,7 @@ type TopicLatency struct {
 func Diagnose(topic string, duration, target time.Duration, nodes []Observation) LatencyReport {
 	r := LatencyReport{
 		Topic: topic, DurationMs: duration.Milliseconds(), TargetMs: milliseconds(target),
-		Nodes: []NodeLatency{}, Missing: []MissingNode{}, Topics: []TopicLatency{},
+		Nodes: []NodeLatency{}, Missing: []MissingNode{}, Topics: []TopicLatency{}, Waits: []Wait{},
 	}
 	e := evidence{target: target, nodeCount: len(nodes)}
 	for i := range nodes {
@@ -149,7 +149,8 @@ func Diagnose(topic string, duration, target time.Duration, nodes []Observation)
 	}
 	r.Delivery = percentilesOf(e.deliveriesUntilWritten())
 	all := e.listWaits()
-	r.Waits, r.WaitsComplete = all[:min(len(all), maxWaits)], len(all) <= maxWaits && e.waitsAreComplete()
+	r.Waits = append(r.Waits, all[:min(len(all), maxWaits)]...)
+	r.WaitsComplete = len(all) <= maxWaits && e.waitsAreComplete()
 	f := e.conclude()
 	r.Cause, r.NodeID, r.Summary, r.Remedy = f.cause, f.nodeID, f.summary, f.remedy
 	r.Work = f.work
