@@ -24,6 +24,7 @@ func (s *Server) Administer(ctx context.Context, session *access.Session, req km
 	defer context.AfterFunc(s.ctx, cancel)()
 	c := &conn{s: s, cancel: func(error) { cancel() }}
 	c.Context, c.Broker, c.Session, c.APIKey, c.ReleaseMemory = ctx, s.opts.Broker, session, req.Key(), func() {}
+	c.FromOperator = true
 	c.RefreshView()
 	resp := s.routes[req.Key()].serve(c, req)
 	if resp == nil {

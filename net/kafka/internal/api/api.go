@@ -51,6 +51,8 @@ type Call struct {
 	// ReleaseMemory returns the request's memory reservation to the listener's budget. A handler calls it before it
 	// waits for other clients' requests, which may need that memory.
 	ReleaseMemory func()
+	// FromOperator is set if the request comes from the HTTP API and not from a Kafka client.
+	FromOperator bool
 	// ReadPartitionEnd returns the offset of the next message in a partition of this replica group.
 	ReadPartitionEnd func(t *coord.Topic, partition int32) (end int64, ok bool)
 }

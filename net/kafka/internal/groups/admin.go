@@ -210,7 +210,9 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		}
 		g, staged := t.classicGroups[name], t.stagedOffsetAccess.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
-		s.addStarts(&t.starts, c.View.Registry)
+		if s.exists || c.FromOperator { // to Kafka's clients, a start alone does not make a group
+			s.addStarts(&t.starts, c.View.Registry)
+		}
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
 				s.topics = append(s.topics, topic.Name)

@@ -162,7 +162,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 	if !authorized {
 		return resp
 	}
-	subscribed, code := t.deleteOffsets(req.Group, toDelete)
+	subscribed, code := t.deleteOffsets(c, req.Group, toDelete)
 	if code != 0 {
 		resp.ErrorCode, resp.Topics = code, nil
 		return resp
@@ -185,12 +185,13 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 // deleteOffsets deletes a group's offsets in the given partitions. It skips the topics that a member subscribes to, and
 // marks those as true in subscribed.
 func (t *leaderTerm) deleteOffsets(
-	group string, toDelete map[string][]partition,
+	c *api.Call, group string, toDelete map[string][]partition,
 ) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.classicGroups[group]
-		if (!t.groupExists(group, o) && t.starts.of(group) == nil) || t.typeOf(group) == shareType {
+		exists := t.groupExists(group, o) || (c.FromOperator && t.starts.of(group) != nil)
+		if !exists || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
 			return nil
 		}
