@@ -270,7 +270,7 @@ func TestOffsets_OfADeletedTopicAreSweptEvenIfItsIDIsReused(t *testing.T) {
 func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 	withRig(t, func(r *rig) {
 		remove := func() int16 {
-			_, code := r.deleteOffsets("g", map[string][]partition{"orders": {first}})
+			_, code := r.deleteOffsets(new(api.Call), "g", map[string][]partition{"orders": {first}})
 			return code
 		}
 		r.set("g", 5)
@@ -292,7 +292,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 				SessionTimeout: time.Minute,
 			})
 		})
-		_, code := r.deleteOffsets("g", map[string][]partition{"orders": {first}})
+		_, code := r.deleteOffsets(new(api.Call), "g", map[string][]partition{"orders": {first}})
 		expect(r, code, codeNonEmptyGroup)
 	})
 }
