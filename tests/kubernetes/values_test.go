@@ -77,17 +77,18 @@ func TestSoakChart_RefusesWrongValuesAndRunsStandalone(t *testing.T) {
 	r := newRelease(t, "laptop")
 	const values = "standalone=true,image=" + currentImage
 	for wrong, want := range map[string]string{
-		"config.lease_msec=5":         "lease_msec",
-		"config.foo_file=x":           "foo_file",
-		"users.shop.scram={nonsense}": "scram",
-		"config.event_loops=999":      "event_loops",
-		"topics.orders.retention=abc": "topics.orders: --retention",
+		"config.lease_msec=5":                "lease_msec",
+		"config.foo_file=x":                  "foo_file",
+		"users.shop.scram={nonsense}":        "users/shop/scram",
+		"users.shop.scram={SCRAM-SHA-512$1}": "a SCRAM verifier has the form",
+		"config.event_loops=999":             "event_loops",
+		"topics.orders.retention=abc":        "topics.orders: --retention",
 	} {
 		r.refuse(values+","+wrong, want)
 		if pods := r.kubectl("get", "statefulsets", "--output", "name"); pods != "" {
 			t.Errorf("with %s, there is %s", wrong, pods)
 		}
-		r.run("helm", "uninstall", "mortarmq")
+		r.run("helm", "uninstall", "mortarmq", "--ignore-not-found") // the schema refuses before there is a release
 	}
 	r.upgrade(values)
 	r.run("helm", "test", "mortarmq")
