@@ -23,11 +23,13 @@ import (
 const imageVariable = "MORTARMQ_TEST_VM"
 
 const (
-	maxCPUs    = 4
-	memorySize = "4G"
-	diskSize   = "32G" // the file is sparse
-	maxRunTime = time.Hour
-	passedLine = "vm: the tests have passed"
+	maxCPUs        = 4
+	memorySize     = "4G"
+	diskSize       = "32G" // the file is sparse
+	maxBootTime    = 15 * time.Second
+	maxRunTime     = time.Hour
+	poweredOffLine = "reboot: Power down"
+	passedLine     = "vm: the tests have passed"
 )
 
 // setupScript precedes the tests. tcp_mem is what Linux chooses with 256 GiB, and the buffer sizes are its defaults
@@ -56,18 +58,11 @@ func Run(t *testing.T, program, mortard string, args ...string) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), maxRunTime)
 	defer cancel()
-	qemu := exec.CommandContext(ctx, "qemu-system-x86_64",
-		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-nic", "none",
-		"-accel", "kvm", "-accel", "tcg", // the first that works
-		"-cpu", "Westmere", // it has instructions for CRC and AES, but no AVX, which is slow to emulate
-		"-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs)), "-m", memorySize,
-		"-kernel", filepath.Join(image, "vmlinuz"), "-initrd", filepath.Join(image, "initrd"),
-		"-append", "console=ttyS0 quiet panic=-1 mitigations=off init_on_alloc=0 tsc=reliable no_timer_check",
+	qemu := qemuCommand(ctx, image, chooseAccelerator(t, image),
 		"-drive", "if=virtio,format=raw,cache=unsafe,file="+createDisk(t, program, mortard, args))
 	var console strings.Builder
 	qemu.Stdout = io.MultiWriter(&console, t.Output())
 	qemu.Stderr = qemu.Stdout
-	qemu.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	harness.Check(t, qemu.Run())
 	switch output := console.String(); {
 	case !strings.Contains(output, passedLine):
@@ -75,6 +70,30 @@ func Run(t *testing.T, program, mortard string, args ...string) {
 	case strings.Contains(output, "--- SKIP"), strings.Contains(output, "no tests to run"):
 		t.Error("the guest has skipped tests")
 	}
+}
+
+// chooseAccelerator returns KVM if it can boot the guest, which powers off at once without a disk. Inside some virtual
+// machines, QEMU opens KVM and the guest then hangs.
+func chooseAccelerator(t *testing.T, image string) string {
+	ctx, cancel := context.WithTimeout(t.Context(), maxBootTime)
+	defer cancel()
+	if output, err := qemuCommand(ctx, image, "kvm").CombinedOutput(); !strings.Contains(string(output), poweredOffLine) {
+		t.Logf("the guest did not boot with KVM (%v); emulating its CPUs", err)
+		return "tcg"
+	}
+	return "kvm"
+}
+
+func qemuCommand(ctx context.Context, image, accelerator string, args ...string) *exec.Cmd {
+	qemu := exec.CommandContext(ctx, "qemu-system-x86_64",
+		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-nic", "none", "-accel", accelerator,
+		"-cpu", "Westmere", // it has instructions for CRC and AES, but no AVX, which is slow to emulate
+		"-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs)), "-m", memorySize,
+		"-kernel", filepath.Join(image, "vmlinuz"), "-initrd", filepath.Join(image, "initrd"),
+		"-append", "console=ttyS0 quiet panic=-1 mitigations=off init_on_alloc=0 tsc=reliable no_timer_check")
+	qemu.Args = append(qemu.Args, args...)
+	qemu.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return qemu
 }
 
 // createDisk returns the image of a file system with the programs, and the script that the guest runs.
