@@ -173,21 +173,25 @@ func (l *Lookups) removeExpired() {
 	}
 }
 
-// noteFirstFetch records that a consumer of a group has begun to read a partition.
 func (co *Coordinator) noteFirstFetch(group string, p partition, offset int64) {
-	t := co.refreshTerm()
-	if t == nil {
-		return
+	if t := co.refreshTerm(); t != nil {
+		t.noteFirstFetch(group, p, offset)
 	}
+}
+
+// noteFirstFetch records that a consumer of a group has begun to read a partition.
+func (t *leaderTerm) noteFirstFetch(group string, p partition, offset int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	o := t.cachedOffsets()
+	if o == nil || !t.catalog.usable() {
+		return // the lookup can be from an earlier term, and a Fetch must not wait for a load
+	}
 	if t.hasMembers(group) && !t.starts.expectsFirstFetch(group, p, time.Now()) {
 		return // no member is about to read, so the requests came from other programs with one address and client id
 	}
-	if o := t.cachedOffsets(); o != nil {
-		t.noteUse(o, group)
-		if !o.hasOffset(group, p) {
-			t.starts.noteFirstFetch(group, p, offset, time.Now())
-		}
+	t.noteUse(o, group)
+	if !o.hasOffset(group, p) {
+		t.starts.noteFirstFetch(group, p, offset, time.Now())
 	}
 }

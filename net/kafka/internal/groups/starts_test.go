@@ -55,6 +55,18 @@ func TestStarts_ExpectOneFetchAfterEachAssignment(t *testing.T) {
 	want("once the member reads", now, false)
 }
 
+func TestStarts_AFirstFetchMayPrecedeTheLoadsOfANewTerm(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.noteFirstFetch("g", first, 3)
+		r.loadOffsets()
+		r.noteFirstFetch("g", first, 5)
+		expect(r, r.starts.count, 0)
+		r.loadCatalog()
+		r.noteFirstFetch("g", first, 7)
+		expect(r, r.starts.of("g")[first].offset, 7)
+	})
+}
+
 func TestStarts_AreBounded(t *testing.T) {
 	var s startTable
 	s.noteAssigned(consoleGroupPrefix+"1", partition{}, 0, time.Now())
