@@ -46,6 +46,8 @@ const (
 const (
 	readUncommitted, readCommitted = 0, 1
 	fetchBytes                     = 1 << 20
+	// fetchWaitMs lets a broker wait for the memory of a response. Without a wait, it would respond with no records.
+	fetchWaitMs = 2000
 )
 
 // Probe asks one node about one topic. It repeats no request.
@@ -206,6 +208,7 @@ func (s *survey) fetch(offset int64, isolation int8) (*kmsg.FetchResponseTopicPa
 	p, req := kmsg.NewFetchRequestTopicPartition(), kmsg.NewPtrFetchRequest()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = s.partition, offset, fetchBytes
 	req.IsolationLevel, req.SessionEpoch = isolation, -1
+	req.MinBytes, req.MaxWaitMillis = 1, fetchWaitMs
 	req.Topics = []kmsg.FetchRequestTopic{
 		{Topic: s.Topic, TopicID: s.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}
