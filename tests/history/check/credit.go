@@ -25,7 +25,7 @@ func (g *groupChecker) due(m *Message) Time {
 
 // mayHaveExpired reports whether the message at a position was due and within credit for a whole lease before until.
 func (g *groupChecker) mayHaveExpired(m *Message, at Position, until Time) bool {
-	exposed := until - max(g.due(m), g.backloggedUntil(m, at))
+	exposed := until - max(g.due(m), g.backloggedUntil(m, at, until))
 	leases := valuesSince(g.Changes, Setting{g.Name, leaseMs}, 0)
 	return (len(leases) == 0 && exposed >= assumedLease) || slices.ContainsFunc(leases, func(ms string) bool {
 		lease, err := time.ParseDuration(ms + "ms")
@@ -46,7 +46,7 @@ func (g *groupChecker) disturbances(m *Message, partition int, until Time) []Dis
 
 // chargeable returns how many attempts disturbances can have cost the message at a position.
 func (g *groupChecker) chargeable(m *Message, at Position, until Time) (attempts int) {
-	waited := g.backloggedUntil(m, at)
+	waited := g.backloggedUntil(m, at, until)
 	for _, d := range g.disturbances(m, at.Partition, until) {
 		if d.To >= waited {
 			attempts += d.Attempts
@@ -57,15 +57,18 @@ func (g *groupChecker) chargeable(m *Message, at Position, until Time) (attempts
 
 // backloggedUntil returns a time before which no worker can have held the message at a position. A partition's first
 // deliveries are in order, so it was out of reach while the messages before it that had yet to start filled all credit.
-func (g *groupChecker) backloggedUntil(m *Message, at Position) Time {
+// If a restore has discarded the time until, other messages may have taken the sequences before it since.
+func (g *groupChecker) backloggedUntil(m *Message, at Position, until Time) Time {
 	if m.Delay > 0 {
 		return 0
 	}
 	byKey := g.Shared && slices.Contains(valuesSince(g.Changes, Setting{g.Name, Ordered}, 0), "true")
+	wasDiscarded := g.undone(at.Partition, until, until)
 	var ahead, sameKey []Time
 	for _, j := range g.untroubled {
 		switch {
 		case j.At.Partition != at.Partition || j.At.Sequence >= at.Sequence:
+		case wasDiscarded && g.sent[j.ID()].Answered > until:
 		case !byKey || j.Key == "":
 			ahead = append(ahead, j.Started)
 		case j.Key == m.Key: // messages that wait for other keys can be overtaken

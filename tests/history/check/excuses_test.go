@@ -160,6 +160,27 @@ func TestExcuses_AFaultCostsOnlyMessagesWithinCredit(t *testing.T) {
 	})
 }
 
+func TestExcuses_MessagesAfterARestoreWereNoBacklogBeforeIt(t *testing.T) {
+	// A fourth message fails once in a fault, and a restore discards it. m1 to m3 start after the restore.
+	discarded := func(h *History) {
+		m, j := *h.Messages[2], *h.Jobs[2]
+		m.Content, m.At, m.Sent, m.Answered = Content{Key: "k", Value: "m4:"}, Position{0, 4}, 4*s, 4*s+1
+		m.Producer = &Producer{Name: "other"}
+		j.Content, j.At, j.Attempt, j.Started, j.Ended, j.Acknowledged = m.Content, m.At, 2, 6*s, 6*s+1, 6*s+2
+		h.Messages, h.Jobs, h.Groups[0].Credit = append(h.Messages, &m), append(h.Jobs, &j), 1
+	}
+	resent := func(h *History) {
+		for _, m := range h.Messages[:3] {
+			m.Answered += 7 * s
+		}
+	}
+	restore := all(discarded, unordered, rollback(3*s+2, 7*s), disturbed(Disturbance{From: 4 * s, To: 5 * s, Attempts: 1}))
+	requireVerdicts(t, []verdict{
+		{"they were stored before it", "blameless", []edit{restore}},
+		{"they were stored after the restore", string(faultAttempt), []edit{restore, resent}},
+	})
+}
+
 func TestExcuses_AnUnexplainedAttemptTakesAWholeLease(t *testing.T) {
 	// m3 is sent at 3 s and starts at 13 s, two seconds after m1.
 	retried := func(lease string) edit {
