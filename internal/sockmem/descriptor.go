@@ -70,6 +70,18 @@ func (fd Descriptor) lastSentAt() time.Time {
 	return time.Now().Add(-time.Duration(info.Last_data_sent) * time.Millisecond)
 }
 
+// MaxRetransmitDelay returns how much longer a live client may stay silent, if the broker has only now resumed reading.
+//
+// A full receive buffer can drop a packet that the window allowed. The client then doubles the time between its
+// retransmissions, so the next one can take as long as its silence has lasted. Nothing that the broker sends hastens it.
+func (fd Descriptor) MaxRetransmitDelay() time.Duration {
+	info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil || fd.memoryInfo()[unix.SK_MEMINFO_DROPS] == 0 {
+		return 0
+	}
+	return time.Duration(info.Last_data_recv) * time.Millisecond
+}
+
 func (fd Descriptor) remoteAddr() netip.AddrPort {
 	peer, _ := unix.Getpeername(int(fd))
 	switch a := peer.(type) {
@@ -101,9 +113,13 @@ func (fd Descriptor) limitUnsent(bytes int64) {
 
 // queueMemory returns the memory that the two queues occupy, including the kernel's overhead.
 func (fd Descriptor) queueMemory() (received, sent int64) {
-	var info [unix.SK_MEMINFO_VARS]uint32
+	info := fd.memoryInfo()
+	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]), int64(info[unix.SK_MEMINFO_WMEM_QUEUED])
+}
+
+func (fd Descriptor) memoryInfo() (info [unix.SK_MEMINFO_VARS]uint32) {
 	size := uint32(unsafe.Sizeof(info))
 	_, _, _ = unix.RawSyscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
 		uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
-	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]), int64(info[unix.SK_MEMINFO_WMEM_QUEUED])
+	return info
 }

@@ -287,6 +287,38 @@ func TestProduce_AFrozenUploadIsClosedForThoseThatWait(t *testing.T) {
 	late.expectProduced(req, 0)
 }
 
+func TestProduce_AnUploadInTCPBackoffIsNotTakenForFrozen(t *testing.T) {
+	testsize.SkipIfQuick(t) // the kernel's timers cannot be simulated
+	b := startBroker(t, Options{transferCheckInterval: time.Hour})
+	c, req := b.dial(), produceOf(128<<10)
+	c.create("t", 1)
+	var accepted *conn
+	b.kafka.eachConn(func(only *conn) { accepted = only })
+	_ = accepted.tcp.SetReadBuffer(16 << 10) // the client keeps its window, so the kernel must drop packets
+	release := b.exhaust(forProduce)
+	go func() { _, _ = c.Conn.Write(c.frame(req)) }()
+	// Linux retransmits about 13 s after a loss, and then not for another 13 s.
+	await.True(t, "the client has backed off", func() bool {
+		return accepted.transfer.countRetransmitChecks(accepted.tcp) >= 15
+	})
+
+	_ = accepted.tcp.SetReadBuffer(1 << 20)
+	release()
+	await.True(t, "the upload holds memory", func() bool { return b.usage(forProduce).Waiting == 0 })
+	waiter := b.kafka.memory.budgets[forProduce].Open(new(conn))
+	waiter.Request(2*b.usage(forProduce).Limit, nil)
+	defer waiter.Withdraw()
+	await.True(t, "the upload is watched", func() bool {
+		idleChecks, _ := accepted.transfer.measure(accepted)
+		return idleChecks > 0
+	})
+	b.checkTransfers(maxContendedIdleChecks + 2)
+	if b.kafka.Stats().Stalled > 0 {
+		t.Fatal("the connection was closed")
+	}
+	c.expectProduced(req, 0)
+}
+
 // Every budget is smaller than the largest messages.
 func TestMemory_NoMixOfLargeMessagesDeadlocksSmallBudgets(t *testing.T) {
 	t.Parallel()

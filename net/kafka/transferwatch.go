@@ -2,11 +2,13 @@ package kafka
 
 import (
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/sockmem"
 )
 
 const (
@@ -37,6 +39,8 @@ type transferWatch struct {
 	direction  direction
 	byteCount  uint64
 	idleChecks int
+	// retransmitChecks is how many idle checks TCP's backoff can explain, after a request has waited for memory.
+	retransmitChecks int
 }
 
 // begin starts watching a transfer on c. The caller must call end when the transfer is over.
@@ -82,14 +86,27 @@ func (w *transferWatch) measure(c *conn) (idleChecks int, stalled bool) {
 	if byteCount != w.byteCount {
 		w.byteCount, w.idleChecks = byteCount, 0
 	}
+	if w.idleChecks == 1 {
+		w.retransmitChecks = w.countRetransmitChecks(c.tcp)
+	}
 	mayPause := w.direction == sending && c.socket.buffers.MayPause(time.Duration(w.idleChecks)*transferCheckInterval)
 	if w.idleChecks == 0 || mayPause {
 		c.s.watchdog.extendIfStarted(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
 	timedOut := w.idleChecks >= maxIdleChecks && !mayPause
-	if timedOut || (w.idleChecks >= maxContendedIdleChecks && w.account.Budget().Contended()) {
+	mustYield := w.idleChecks >= maxContendedIdleChecks && w.idleChecks > w.retransmitChecks
+	if timedOut || (mustYield && w.account.Budget().Contended()) {
 		return w.idleChecks, true
 	}
 	w.timer.Reset(c.s.opts.transferCheckInterval)
 	return w.idleChecks, false
+}
+
+func (w *transferWatch) countRetransmitChecks(tcp *net.TCPConn) (checks int) {
+	if raw, err := tcp.SyscallConn(); err == nil && w.direction == receiving {
+		_ = raw.Control(func(fd uintptr) {
+			checks = int(sockmem.Descriptor(fd).MaxRetransmitDelay() / transferCheckInterval)
+		})
+	}
+	return checks
 }
