@@ -38,7 +38,7 @@ func TestKafkaDelays_WaitForTheLastUpgradeAndSurviveARollback(t *testing.T) {
 			{Topic: "jobs", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchWithDelays(0, delays...)}}},
 		}}
 		if d.leader() == 2 {
-			d.Transfer(0)
+			d.lead(0)
 		}
 		await.Equal(t, "the error while one node is older", kerr.InvalidRecord.Code, func() int16 {
 			return askKafka[*kmsg.ProduceResponse](d, request).Topics[0].Partitions[0].ErrorCode

@@ -39,7 +39,7 @@ func TestLeaderLease_AShorterOneWaitsForAnOlderLeaderAndRollsBack(t *testing.T) 
 			d.restart(i, current)
 		}
 		if d.leader() != old {
-			d.Transfer(old)
+			d.lead(old)
 		}
 		load.awaitProgress() // so its lease is fresh
 
