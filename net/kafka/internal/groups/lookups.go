@@ -18,6 +18,8 @@ const (
 	maxLookups = 1 << 15
 	// maxLookupEntries bounds the groups and the offsets of one lookup.
 	maxLookupEntries = 8
+	// maxLookupNameBytes bounds the names of the groups in all lookups.
+	maxLookupNameBytes = 4 << 20
 )
 
 // Lookups finds out where consumers begin to read. Its methods are safe for concurrent use.
@@ -32,8 +34,9 @@ type Lookups struct {
 	// count is the number of lookups. It changes only under mu.
 	count atomic.Int32
 
-	mu       sync.RWMutex
-	byClient map[clientKey]map[partition]*lookup
+	mu        sync.RWMutex
+	byClient  map[clientKey]map[partition]*lookup
+	nameBytes int
 }
 
 // clientKey holds hashes, since a client id can be long.
@@ -89,9 +92,11 @@ func (l *Lookups) begin(c *api.Call, group string, p partition, committed int64)
 		l.count.Add(1)
 	}
 	pending.startedAt = time.Now()
-	pending.groups = slices.DeleteFunc(pending.groups, func(g askedGroup) bool { return g.name == group })
-	if len(pending.groups) < maxLookupEntries {
+	if i := slices.IndexFunc(pending.groups, func(g askedGroup) bool { return g.name == group }); i >= 0 {
+		pending.groups[i].closed = c.Context.Done()
+	} else if len(pending.groups) < maxLookupEntries && l.nameBytes+len(group) <= maxLookupNameBytes {
 		pending.groups = append(pending.groups, askedGroup{group, c.Context.Done()})
+		l.nameBytes += len(group)
 	}
 	if committed >= 0 {
 		pending.addOffset(committed)
@@ -111,7 +116,7 @@ func (k *lookup) isSettledBy(offset int64) bool {
 	if len(k.groups) == 1 {
 		return slices.Contains(k.offsets, offset)
 	}
-	return len(k.offsets) >= len(k.groups) && slices.Min(k.offsets) == offset && slices.Max(k.offsets) == offset
+	return len(k.offsets) >= max(len(k.groups), 1) && slices.Min(k.offsets) == offset && slices.Max(k.offsets) == offset
 }
 
 // Awaits reports whether the caller has a lookup. While nobody has one, it costs one atomic load.
@@ -155,6 +160,9 @@ func (l *Lookups) NoteFetch(c *api.Call, topic *coord.Topic, index int32, offset
 // remove requires mu.
 func (l *Lookups) remove(client clientKey, p partition) {
 	l.count.Add(-1)
+	for _, g := range l.byClient[client][p].groups {
+		l.nameBytes -= len(g.name)
+	}
 	delete(l.byClient[client], p)
 	if len(l.byClient[client]) == 0 {
 		delete(l.byClient, client)

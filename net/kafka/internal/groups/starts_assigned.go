@@ -88,10 +88,13 @@ func (co *Coordinator) endOf(c *api.Call, topic *coord.Topic, index int32) (end 
 	return int64(extent.LastSeq), known
 }
 
+// noteAssigned does nothing if the members have left while the partition's end was read, since the group may be deleted.
 func (t *leaderTerm) noteAssigned(group string, p partition, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.starts.noteAssigned(group, p, end, time.Now())
+	if t.catalog.usable() && t.hasMembers(group) {
+		t.starts.noteAssigned(group, p, end, time.Now())
+	}
 }
 
 // noteUse records that a consumer of a group is running. The caller holds mu.

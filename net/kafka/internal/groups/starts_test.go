@@ -67,6 +67,16 @@ func TestStarts_AFirstFetchMayPrecedeTheLoadsOfANewTerm(t *testing.T) {
 	})
 }
 
+func TestStarts_AreNotGivenToAGroupWhoseMembersHaveLeft(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.join("running")
+		r.noteAssigned("deleted", first, 5)
+		r.noteAssigned("running", first, 5)
+		expect(r, len(r.starts.of("deleted")), 0)
+		expect(r, len(r.starts.of("running")), 1)
+	})
+}
+
 func TestStarts_AreBounded(t *testing.T) {
 	var s startTable
 	s.noteAssigned(consoleGroupPrefix+"1", partition{}, 0, time.Now())
@@ -137,6 +147,26 @@ func TestLookups_IgnoreAClientThatHasDisconnected(t *testing.T) {
 	reader := &api.Call{Context: t.Context()}
 	l.NoteListed(reader, topic, 0, 0)
 	l.NoteFetch(reader, topic, 0, 0)
+}
+
+func TestLookups_BoundTheNamesOfTheirGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nameLen = 512
+		l := newLookups(func(group string, _ partition, _ int64) { t.Errorf("%s has got a start", group) })
+		c, topic := &api.Call{Context: t.Context()}, &coord.Topic{Partitions: 1}
+		for i := range uint64(maxLookupNameBytes / nameLen) {
+			l.begin(c, fmt.Sprintf("%0*d", nameLen, i), partition{incarnation: i + 1}, -1)
+		}
+		l.begin(c, "excess", partition{}, -1)
+		l.NoteFetch(c, topic, 0, 0)
+		l.NoteListed(c, topic, 0, 0)
+		l.NoteFetch(c, topic, 0, 0)
+		time.Sleep(lookupLifetime)
+		l.removeExpired()
+		if l.nameBytes != 0 {
+			t.Errorf("%d bytes are still counted", l.nameBytes)
+		}
+	})
 }
 
 func TestLookups_NeedAFetchFromTheListedOffset(t *testing.T) {
