@@ -35,9 +35,11 @@ type cable struct {
 
 func newCable(t *testing.T, target string) *cable {
 	t.Helper()
-	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // it is Go's default where the kernel has it, and takes no socket filter
+	listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	check(t, err)
-	c := &cable{listener: listener, target: target}
+	c := &cable{listener: listener.(*net.TCPListener), target: target}
 	c.changed.L = &c.mu
 	t.Cleanup(c.close)
 	go c.accept()
