@@ -86,12 +86,24 @@ func TestCrowd_ReconnectsWithoutAnElection(t *testing.T) {
 	storm{clients: 200, knownNodes: 3, newKey: rsa2048}.run(t)
 }
 
-// The test and each broker need an open-file limit of 16,384.
+// fitToFileLimit returns how many of the wanted clients this process can hold. Each has a second connection, on which
+// it hears of elections. The test is skipped if over a tenth are missing.
+func fitToFileLimit(t *testing.T, wanted int) int {
+	const filesPerClient, spareFiles = 2, 2000
+	var limit syscall.Rlimit
+	check(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	clients := min(wanted, (int(limit.Cur)-spareFiles)/filesPerClient)
+	if clients < wanted/10*9 {
+		t.Skipf("raise the open-file limit from %d to %d", limit.Cur, wanted*filesPerClient+spareFiles)
+	}
+	return clients
+}
+
 func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
 	testsize.Soak(t)
-	const clients = 10_000
+	clients := fitToFileLimit(t, 10_000)
 	// This covers a TLS session for each client, the waiting handshakes and garbage.
-	const maxGrowth = clients * 64 << 10
+	maxGrowth := int64(clients) * 64 << 10
 	defaults := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil}
 	for name, s := range map[string]storm{
 		"RSA-2048 on every node": {clients: clients, knownNodes: 3, newKey: rsa2048, config: defaults},
