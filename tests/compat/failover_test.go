@@ -63,6 +63,9 @@ func checkMixedFailover(t *testing.T, release *version, kits map[*version]*clien
 			d.Kill(leader)
 		} else {
 			check(t, d.Node(leader).Signal(signal))
+			// On a busy machine, the leader could otherwise still serve the next message.
+			_, err := syscall.Wait4(d.Node(leader).PID(), new(syscall.WaitStatus), syscall.WUNTRACED, nil)
+			check(t, err)
 		}
 	}
 	for _, p := range slices.Concat(controls, mixed) {
