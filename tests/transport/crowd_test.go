@@ -86,22 +86,9 @@ func TestCrowd_ReconnectsWithoutAnElection(t *testing.T) {
 	storm{clients: 200, knownNodes: 3, newKey: rsa2048}.run(t)
 }
 
-// fitToFileLimit returns how many of the wanted clients this process can hold. Each has a second connection, on which
-// it hears of elections. The test is skipped if over a tenth are missing.
-func fitToFileLimit(t *testing.T, wanted int) int {
-	const filesPerClient, spareFiles = 2, 2000
-	var limit syscall.Rlimit
-	check(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
-	clients := min(wanted, (int(limit.Cur)-spareFiles)/filesPerClient)
-	if clients < wanted/10*9 {
-		t.Skipf("raise the open-file limit from %d to %d", limit.Cur, wanted*filesPerClient+spareFiles)
-	}
-	return clients
-}
-
 func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
 	testsize.Soak(t)
-	clients := fitToFileLimit(t, 10_000)
+	clients := newSocketLimit(t).fitClients(t, 10_000)
 	// This covers a TLS session for each client, the waiting handshakes and garbage.
 	maxGrowth := int64(clients) * 64 << 10
 	defaults := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil}
@@ -125,6 +112,7 @@ var clientHandshakes = handshake.NewGate(runtime.GOMAXPROCS(0)).NewQueue()
 type member struct {
 	producer *client.Producer
 	secure   *atomic.Pointer[tls.Config]
+	sockets  socketLimit
 
 	mu    sync.Mutex
 	plain []net.Conn
@@ -134,7 +122,7 @@ func (m *member) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	m.mu.Lock()
 	if config := m.secure.Load(); config != nil {
 		m.mu.Unlock()
-		return clientHandshakes.Dial(ctx, addr, config)
+		return m.sockets.dial(ctx, func() (net.Conn, error) { return clientHandshakes.Dial(ctx, addr, config) })
 	}
 	defer m.mu.Unlock()
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -214,9 +202,9 @@ func (s storm) run(t *testing.T) (growth int64) {
 	var secure atomic.Pointer[tls.Config]
 	var joining errgroup.Group
 	joining.SetLimit(64)
-	crowd := make([]member, n)
+	crowd, sockets := make([]member, n), newSocketLimit(t)
 	for i := range crowd {
-		crowd[i].secure = &secure
+		crowd[i].secure, crowd[i].sockets = &secure, sockets
 		joining.Go(func() error { return crowd[i].join(t, addrs) })
 	}
 	check(t, joining.Wait())
