@@ -302,7 +302,6 @@ func TestProduce_AnUploadInTCPBackoffIsNotTakenForFrozen(t *testing.T) {
 		return accepted.transfer.countRetransmitChecks(accepted.tcp) >= 15
 	})
 
-	_ = accepted.tcp.SetReadBuffer(1 << 20)
 	release()
 	await.True(t, "the upload holds memory", func() bool { return b.usage(forProduce).Waiting == 0 })
 	waiter := b.kafka.memory.budgets[forProduce].Open(new(conn))
@@ -316,7 +315,10 @@ func TestProduce_AnUploadInTCPBackoffIsNotTakenForFrozen(t *testing.T) {
 	if b.kafka.Stats().Stalled > 0 {
 		t.Fatal("the connection was closed")
 	}
-	c.expectProduced(req, 0)
+	b.checkTransfers(maxIdleChecks)
+	if b.kafka.Stats().Stalled == 0 {
+		t.Error("the connection outlasts the longest backoff that is allowed")
+	}
 }
 
 // Every budget is smaller than the largest messages.
