@@ -15,7 +15,7 @@ const (
 	// Base holds every format of the first release, delays and retention included.
 	Base Level = 1
 	// Newest is the highest level that this binary reads and writes.
-	Newest Level = 6
+	Newest Level = 7
 )
 
 // Feature is a capability whose data an older binary could not read.
@@ -80,6 +80,11 @@ var (
 	QueueLimits = Feature{"queue-limits", 6, "group settings max_in_flight and max_rate_per_minute"}
 
 	OperatorMarks = Feature{"operator-marks", 6, "a dead letter says if an operator gave its message up"}
+
+	KeyHash        = Feature{"key-hash", 7, "topic setting key_hash: clients hash keys as the topic says"}
+	ImplicitGroups = Feature{"implicit-groups", 7, "a group that was created without settings can be declared later"}
+	RestorePoints  = Feature{"restore-points", 7, "a restore records where each partition ended, and pauses retention"}
+	KafkaStarts    = Feature{"kafka-starts", 7, "a Kafka group's lag before its first commit survives a restart"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -92,6 +97,7 @@ func All() []Feature {
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
 		SavedLeases, ImportedTimes, SparseBatches, TimeIndex, PublishOnce, Cancel, QueueLimits, OperatorMarks,
+		KeyHash, ImplicitGroups, RestorePoints, KafkaStarts,
 	}
 }
 
