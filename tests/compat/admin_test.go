@@ -44,6 +44,8 @@ var routes = [][]string{1: {
 	"/api/v1/topics/texts/groups/texters/delayed",
 }, 8: {
 	"/api/v1/latency?target_ms=0", // a report's lists differ between runs, so the OpenAPI document stands for it
+}, 9: {
+	"/api/v1/groups?sort=lag_ms&topic=jobs", "/api/v1/kafka-groups?sort=lag_ms",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
@@ -64,7 +66,8 @@ func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
 		for _, top := range []topology{standalone, threeNodes} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
-				compare(t, adminSurface(t, release, top, release), adminSurface(t, release, top, current), 400)
+				released := adminSurface(t, release, top, release)
+				release.compareInterface(t, released, adminSurface(t, release, top, current), 400)
 			})
 		}
 	})

@@ -45,8 +45,11 @@ func loadAPI(dir string) (*publicAPI, error) {
 		}
 		for _, name := range pkg.Scope().Names() {
 			o := pkg.Scope().Lookup(name)
+			if !o.Exported() {
+				continue
+			}
 			objects = append(objects, o)
-			if alias, ok := o.(*types.TypeName); ok && o.Exported() {
+			if alias, ok := o.(*types.TypeName); ok {
 				if named, ok := types.Unalias(o.Type()).(*types.Named); ok && strings.Contains(named.String(), "/internal/") {
 					api.moved[named.String()] = alias
 				}

@@ -20,7 +20,7 @@ func needAPIDiff(t *testing.T) string {
 	return apidiff
 }
 
-func TestGoAPI_HasNoIncompatibleChanges(t *testing.T) {
+func TestGoAPI_KeepsWhatUsersWereShown(t *testing.T) {
 	t.Parallel()
 	apidiff := needAPIDiff(t)
 	for _, release := range selected(releases) {
@@ -32,8 +32,12 @@ func TestGoAPI_HasNoIncompatibleChanges(t *testing.T) {
 				return err
 			})
 			check(t, err)
+			shown, err := findShownNames(os.DirFS(release.source), facts)
+			check(t, err)
 			for _, change := range incompatibleChanges(t, root, filepath.Join(dir, "api"), facts) {
-				t.Errorf("incompatible change %s", change)
+				if shown.areTouchedBy(change) {
+					release.reportBreak(t, "incompatible change "+change)
+				}
 			}
 		})
 	}

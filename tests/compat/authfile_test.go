@@ -175,7 +175,7 @@ func (f *authFile) verifyLogins(n *site.Node, v *version) {
 func TestAuthFile_MeansTheSameToBothVersions(t *testing.T) {
 	forReleases(t, selected(with(logins)), func(t *testing.T, release *version) {
 		f := writeAuthFile(t, release)
-		compare(t, f.checked(release), f.checked(current), 40)
+		release.compareInterface(t, f.checked(release), f.checked(current), 40)
 
 		d := release.prepare(t, threeNodes)
 		cert, key := f.ca.Issue("broker", d.Site.Host)

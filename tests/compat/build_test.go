@@ -27,6 +27,7 @@ var releases = []*version{
 	{name: "bec86c59", commit: "bec86c59cd773b52166db67c45b443831b5ed5c3", level: 6},
 	{name: "9a876bad", commit: "9a876bad83a7321876f7bbc45e3cf8204389991a", level: 6},
 	{name: "d77b4762", commit: "d77b4762728c65372bee0ca41b4d6d5ccd026bde", level: 6},
+	{name: "f8c48190", commit: "f8c481904c39be48bbd2c8a7d8bbcccecf80c078", level: 6},
 }
 
 var (

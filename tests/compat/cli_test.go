@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -180,7 +181,7 @@ var scripts = [][]step{1: {
 	{command: "dlq show cleaners 1"},
 	{command: "groups delete notifier --topic trials --yes"},
 	{command: "topics delete trials --yes"},
-	{command: "cluster finalize --dry-run", volatile: []int{0}},
+	{command: "cluster finalize --dry-run", volatile: []int{0}, volatileFields: []string{"feature_level"}},
 	{command: "broker accept-clock --dry-run", volatile: []int{1}},
 	{command: "import kafka open", code: 2},
 }, 7: {
@@ -206,6 +207,21 @@ var scripts = [][]step{1: {
 	},
 	{
 		command:  "restore TEMP/backup --data-dir TEMP/restored --shards 2 --dry-run",
+		volatile: []int{2, 3, 4}, volatileFields: []string{"partitions", "bytes", "free_bytes"},
+	},
+}, 9: {
+	{command: "apply testdata/topics.json --check"},
+	{command: "apply testdata/topics.json"},
+	{command: "apply testdata/topics.json"},
+	{command: "groups describe readers --settings"},
+	{command: "apply testdata/missing", code: 2},
+	{command: "cluster await-stop"},
+	{
+		command:  "backup verify TEMP/backup --manifest-only",
+		volatile: []int{0, 4, 5}, volatileFields: []string{"cluster_id", "bytes", "copied_bytes"},
+	},
+	{
+		command:  "restore TEMP/backup --data-dir TEMP/restored --above-epoch 5000 --dry-run",
 		volatile: []int{2, 3, 4}, volatileFields: []string{"partitions", "bytes", "free_bytes"},
 	},
 }}
@@ -244,7 +260,7 @@ func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
 					t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
 						t.Parallel()
 						next := runScript(t, release, pair[0], pair[1], format)
-						compare(t, released, next, len(upTo(release, scripts)))
+						release.compareInterface(t, released, next, len(upTo(release, scripts)))
 					})
 				}
 			})
@@ -272,7 +288,7 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
 		r := d.cli(cli, placeholders.Replace(st.command))
 		if r.code != st.code {
-			t.Errorf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr)
+			release.reportBreak(t, fmt.Sprintf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr))
 		}
 		s.addOutput(name, strings.ReplaceAll(r.stdout, temp, "TEMP"), st.volatile, st.volatileFields...)
 	}

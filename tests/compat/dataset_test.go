@@ -68,6 +68,7 @@ var stateWriters = [][]func(d *deployment, prefix string) state{
 	6: {writeHeldIDs, writeCancellations, writeLimitedQueues, writeSparseBatches},
 	7: {}, // no format changed
 	8: {}, // no format changed
+	9: {}, // no format changed
 }
 
 func writeDataset(d *deployment, topic string) *dataset {

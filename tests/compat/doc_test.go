@@ -1,7 +1,9 @@
 // Package compat is the release guard, run by `make compat`. It builds every release from git history and compares the working tree with each,
 // so there are no golden files that a breaking change could regenerate.
 //
-//   - Programs keep working: the Go API, flags, settings, routes, metrics, piped output and exit codes may gain entries, but not lose or change any.
+//   - A program that follows the release's user docs keeps working. The Go names that they show, flags, settings,
+//     routes, metrics, piped output and exit codes may gain entries. Losing or changing one needs a row in
+//     intendedBreaks, and an upgrade step in the changelog.
 //   - Each version's clients work with the other version's broker.
 //   - Data that a release created opens whole, and can be rolled back until `mortarmq cluster finalize`.
 //

@@ -9,6 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
+var firstWithDryRun = releases[5]
+
 func TestFinalize_ADryRunChecksAndLeavesRollbackPossible(t *testing.T) {
 	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
@@ -21,7 +23,11 @@ func TestFinalize_ADryRunChecksAndLeavesRollbackPossible(t *testing.T) {
 				return nil
 			})
 		}
-		awaitDryRun(4, "upgrade every node")
+		if release.isAtLeast(firstWithDryRun) {
+			awaitDryRun(0, "upgrade every node") // like the real run, which would finalize the release's own level
+		} else {
+			awaitDryRun(4, "upgrade every node")
+		}
 		d.stopAll()
 		d.startAll(current)
 		awaitDryRun(0, fmt.Sprintf("would rise from %d to %d", release.level, feature.Newest))

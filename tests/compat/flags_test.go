@@ -35,7 +35,7 @@ func TestFlags_CommandsKeepTheirFlagsAndDefaults(t *testing.T) {
 			addCommand(t, released, release.mortarctl(t), "")
 			addCommand(t, next, current.mortarctl(t), "")
 		}
-		compare(t, released, next, 500)
+		release.compareInterface(t, released, next, 500)
 	})
 }
 
@@ -67,8 +67,8 @@ func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
 		if defaults["kafka-sendfile"] == "false" && next["kafka-sendfile"] == "auto" {
 			next["kafka-sendfile"] = "false"
 		}
-		compare(t, defaults, next, 44)
-		compare(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
+		release.compareInterface(t, defaults, next, 44)
+		release.compareInterface(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
 	})
 }
 

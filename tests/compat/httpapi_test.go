@@ -92,6 +92,8 @@ var httpScripts = [][]string{2: {
 	`GET /topics/reminders/groups/senders/delayed?partition=0&limit=1&match=a`,
 }, 8: {
 	// It added only fields and parameters, which the OpenAPI document has.
+}, 9: {
+	// It added no operation.
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
@@ -100,7 +102,7 @@ func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
 	// The HTTP API came in the same release as the Kafka listener.
 	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
 		released := httpSurface(release.deploy(t, standalone, release))
-		compare(t, released, httpSurface(release.deploy(t, standalone, current)), 150)
+		release.compareInterface(t, released, httpSurface(release.deploy(t, standalone, current)), 150)
 	})
 }
 

@@ -106,7 +106,7 @@ func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
 			}
 			return s
 		}
-		compare(t, versions(release), versions(current), 100)
+		release.compareInterface(t, versions(release), versions(current), 100)
 	})
 }
 

@@ -123,8 +123,8 @@ func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
 			return c.seen
 		}
 		released := run(release, release)
-		compare(t, released, run(release, current), 250)
-		compare(t, released, run(current, release), 250)
+		release.compareInterface(t, released, run(release, current), 250)
+		release.compareInterface(t, released, run(current, release), 250)
 	})
 }
 

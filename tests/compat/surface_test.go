@@ -24,14 +24,20 @@ func (s surface) brokenBy(next surface) (breaks []string) {
 	return breaks
 }
 
-// compare reports every break. The release must show at least minFacts facts, so that a collector which finds nothing cannot pass.
+// compare reports every break.
 func compare(t *testing.T, released, next surface, minFacts int) {
 	t.Helper()
-	if len(released) < minFacts {
-		t.Errorf("collected only %d facts from the release, want at least %d", len(released), minFacts)
-	}
+	released.wantFacts(t, minFacts)
 	for _, b := range released.brokenBy(next) {
 		t.Error(b)
+	}
+}
+
+// wantFacts keeps a collector that finds nothing from passing.
+func (s surface) wantFacts(t *testing.T, minFacts int) {
+	t.Helper()
+	if len(s) < minFacts {
+		t.Errorf("collected only %d facts from the release, want at least %d", len(s), minFacts)
 	}
 }
 

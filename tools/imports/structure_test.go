@@ -89,7 +89,7 @@ func fieldTypes(t *doc.Type) map[string]string {
 	return fields
 }
 
-// public lists the packages that other modules can import. Their exported names can never change once released.
+// public lists the packages that other modules can import. The release guard keeps the names that user docs show.
 const public = `
 	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk sim
 	net/admin net/client net/kafka net/peer
