@@ -1,6 +1,6 @@
 # An image with mortard, mortarmq, mortarctl and a CA bundle. From the root of the repository:
-#   docker build -f deploy/Dockerfile -t mortarmq:v0.9.0 --build-arg VERSION=v0.9.0 .
-#   docker run -v mortarmq:/data mortarmq:v0.9.0
+#   docker build -f deploy/Dockerfile -t mortarmq:v0.10.0 --build-arg VERSION=v0.10.0 .
+#   docker run -v mortarmq:/data mortarmq:v0.10.0
 # Without a token the broker listens only on the container's loopback. To publish port 7188, set MORTAR_AUTH_TOKEN_DIGESTS.
 FROM --platform=${BUILDPLATFORM:-linux} golang:1.26 AS build
 ARG VERSION=

@@ -8,6 +8,6 @@ resources:
   - control
 images:
   - name: mortarmq
-    newTag: v0.9.0
+    newTag: v0.10.0
   - name: etcd
     newTag: v3.7.4

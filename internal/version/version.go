@@ -7,13 +7,13 @@ import (
 )
 
 // Next is the release that this source leads to: the first one in CHANGELOG.md. tools/dist reads this line.
-const Next = "v0.9.0"
+const Next = "v0.10.0"
 
-// release is set by release builds: -ldflags='-X github.com/mortarmq/mortarmq/internal/version.release=v0.9.0'.
+// release is set by release builds: -ldflags='-X github.com/mortarmq/mortarmq/internal/version.release=v0.10.0'.
 var release = ""
 
 // Name returns the release or tag that was built. Any other build is a prerelease of Next, with the time and hash of
-// its commit if Go recorded them: v0.9.0-dev.20261227120000+0123456789ab.
+// its commit if Go recorded them: v0.10.0-dev.20261227120000+0123456789ab.
 func Name() string {
 	if release != "" {
 		return release
