@@ -78,6 +78,7 @@ var INVALID_SETTINGS_TEXT = "group settings: ";
 var UNKNOWN_GROUP = 8197;
 var AUTH_FAILED = 6;
 var EXPIRED_TEXT = "the token has expired";
+var FENCED_TEXT = "writes are fenced by a final backup";
 var TOKEN_EXPIRED = 97;
 var KEYS_UNAVAILABLE = 98;
 var UNSUPPORTED_VERSION = 4;
@@ -1515,6 +1516,8 @@ var Connection = class {
     this.oneURL = false;
     this.url = "";
     this.clusterId = "";
+    this.onfenced = () => {
+    };
     this.leadership = void 0;
     this.pace = BEAT;
     this.ended = () => {
@@ -1893,6 +1896,7 @@ var Connection = class {
       case Op.ERR: {
         const [code, about] = [r.u16(), r.u8()];
         const err = new BrokerError(code, decoder.decode(r.take(r.u16())));
+        if (err.message.includes(FENCED_TEXT)) this.onfenced();
         if (about === Op.MSG) queueMicrotask(() => this.onerror(err));
         else if (this.waiting.first?.op === about) this.waiting.shift().reject(err);
         else this.last = err;
@@ -2101,6 +2105,9 @@ function unreachable(url) {
 function abandoned(url) {
   return new ConnectionError(`the attempt to connect to ${url} was abandoned`);
 }
+function formatClusterId(id) {
+  return id.some(Boolean) ? Array.from(id, (byte) => byte.toString(16).padStart(2, "0")).join("") : "";
+}
 async function open(url, dialer, options = {}) {
   const { leads = false, limit = FIND, signal, version = 2, retries = KEYS_RETRIES } = options;
   const { token: given, name } = dialer.login;
@@ -2127,11 +2134,12 @@ async function open(url, dialer, options = {}) {
     c = new Connection(socket);
     c.url = url;
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
-    if (version > 1) [c.version, c.features] = [version, result.u32()];
-    if (c.features & REPORTS_LEADERS) {
+    if (version > 1) {
+      [c.version, c.features] = [version, result.u32()];
       result.u16();
-      [c.clusterId, c.leadership] = [result.take(CLUSTER_ID_BYTES).join(), readLeadership(result)];
+      c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     }
+    if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
     if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
@@ -2141,6 +2149,7 @@ async function open(url, dialer, options = {}) {
     return c;
   } catch (e) {
     socket.close();
+    if (!c?.clusterId) dialer.onunreachable(url);
     c?.end(
       /** @type {Error} */
       e
@@ -2163,6 +2172,45 @@ async function open(url, dialer, options = {}) {
   }
 }
 
+// src/identity.js
+var Identity = class {
+  /** @param {ReadonlyArray<string | URL>} urls */
+  constructor(urls) {
+    this.urls = urls;
+    this.id = "";
+    this.isFenced = false;
+    this.foundAt = /* @__PURE__ */ new Map();
+  }
+  /**
+   * Throws if c reaches the wrong cluster.
+   * @param {Connection} c has just logged in
+   * @param {boolean} mayMove whether to adopt a successor
+   */
+  admit(c, mayMove) {
+    const found = c.clusterId;
+    this.foundAt.set(c.url, found);
+    if (found === "") return;
+    if (found !== this.id) {
+      if (this.id !== "" && !(mayMove && this.isSucceededBy(found))) {
+        throw new ConnectionError(`${c.url} belongs to another cluster (id ${found}, expected ${this.id}): restart the client with the URLs of only the cluster that it should use`);
+      }
+      [this.id, this.isFenced] = [found, false];
+    }
+    c.onfenced = () => {
+      this.isFenced ||= found === this.id;
+    };
+  }
+  /** @param {string | URL} url at which an attempt to connect has failed */
+  unreachable(url) {
+    this.foundAt.delete(url);
+  }
+  /** @param {string} other */
+  isSucceededBy(other) {
+    const found = this.urls.map((url) => this.foundAt.get(url));
+    return this.isFenced || !found.includes(this.id) && 2 * found.filter((id) => id === other).length > found.length;
+  }
+};
+
 // src/watch.js
 var DELAY2 = 100;
 var [MIN_WAIT, MAX_WAIT] = [100, 3e4];
@@ -2176,9 +2224,9 @@ async function watch(cluster) {
   for (let pause = FIRST_PAUSE; !cluster.closed.aborted; ) {
     const [{ changed }, urls] = [cluster, cluster.followerURLs()];
     let longest = MAX_PAUSE;
-    const c = await openStaggered(urls, cluster.dialer, changed, ({ leadership }) => {
+    const c = await openStaggered(urls, cluster.watchDialer, changed, ({ leadership, clusterId }) => {
       if (leadership && cluster.urls.length === 1 && urls.length === 1) longest = MAX_FUTILE_PAUSE;
-      return leadership !== void 0 && leadership.node !== cluster.leader;
+      return leadership !== void 0 && clusterId === cluster.id && leadership.node !== cluster.leader;
     }, YIELD);
     let delay = pause * (1 + Math.random() / 4);
     pause = Math.min(2 * pause, c ? MAX_PAUSE : longest);
@@ -2195,11 +2243,12 @@ async function watch(cluster) {
   }
 }
 async function watchAt(cluster, c, report) {
+  cluster.watcher = c;
   c.stopLooking?.();
   const leave = () => c.giveUp(new ConnectionError("the watch has ended"));
   const nextWait = () => Math.min(Math.max(report.wait, MIN_WAIT), MAX_WAIT);
   cluster.closed.addEventListener("abort", leave);
-  while (!c.over && !cluster.closed.aborted && report.node !== cluster.leader) {
+  while (!c.over && !cluster.closed.aborted && c.clusterId === cluster.id && report.node !== cluster.leader) {
     const stopTimer = after(nextWait() + GRACE, leave);
     try {
       report = await awaitLeadership(c, report.epoch, nextWait(), DEDICATED);
@@ -2231,10 +2280,18 @@ var Cluster = class {
   constructor(urls, login, Socket) {
     this.given = urls;
     this.urls = typeof urls === "string" || urls instanceof URL ? [urls] : urls;
-    this.dialer = { login, Socket, onopen: (url, c) => this.opened(url, c) };
+    this.identity = new Identity(this.urls);
+    this.dialer = {
+      login,
+      Socket,
+      onopen: (url, c) => this.opened(url, c, true),
+      onunreachable: (url) => this.identity.unreachable(url)
+    };
+    this.watchDialer = { ...this.dialer, onopen: (url, c) => this.opened(url, c, false) };
     this.nodeAt = /* @__PURE__ */ new Map();
     this.connection = void 0;
     this.id = void 0;
+    this.watcher = void 0;
     this.epoch = 0;
     this.leader = void 0;
     this.failed = void 0;
@@ -2244,7 +2301,7 @@ var Cluster = class {
     this.closing = new AbortController();
     this.change = new AbortController();
   }
-  /** Aborts at the next election, or on close. */
+  /** Aborts at the next election or move, or on close. */
   get changed() {
     return this.change.signal;
   }
@@ -2296,10 +2353,11 @@ var Cluster = class {
    */
   use(c) {
     this.connection = c;
-    const report = c.leadership;
+    const [report, hasMoved] = [c.leadership, c.clusterId !== this.id];
+    if (hasMoved) this.startOver(c.clusterId);
     if (!report) return c;
-    if (c.clusterId !== this.id || report.epoch < this.epoch && performance.now() - this.electedAt > RECENT) {
-      [this.id, this.epoch, this.leader] = [c.clusterId, report.epoch, report.epoch > 0 ? report.leader : void 0];
+    if (hasMoved || report.epoch < this.epoch && performance.now() - this.electedAt > RECENT) {
+      [this.epoch, this.leader] = [report.epoch, report.epoch > 0 ? report.leader : void 0];
     }
     if (report.node === this.leader) this.winnerIsUntried = false;
     if (!this.watching) watch(this);
@@ -2307,10 +2365,28 @@ var Cluster = class {
     return c;
   }
   /**
+   * Forgets the former cluster's leader, and makes the watch leave that cluster.
+   * @param {string} id
+   */
+  startOver(id) {
+    [this.id, this.epoch, this.leader, this.failed, this.winnerIsUntried] = [id, 0, void 0, void 0, false];
+    this.watcher?.giveUp(new ConnectionError("the client has moved to another cluster"));
+    this.signalChange();
+  }
+  signalChange() {
+    const ended = this.change;
+    this.change = new AbortController();
+    ended.abort();
+  }
+  /**
    * @param {string | URL} url
    * @param {Connection} c has just logged in there
+   * @param {boolean} mayMove
    */
-  opened(url, c) {
+  opened(url, c, mayMove) {
+    const former = this.identity.id;
+    this.identity.admit(c, mayMove);
+    if (this.identity.id !== former) this.nodeAt.clear();
     if (!c.leadership) return;
     const { node } = c.leadership;
     this.nodeAt.set(url, (this.nodeAt.get(url) ?? node) === node ? node : SEVERAL);
@@ -2329,9 +2405,7 @@ var Cluster = class {
     const isAtWinner = c?.leadership?.node === report.leader && !c.over;
     this.winnerIsUntried = !isAtWinner;
     if (c?.leadership && !c.over && !isAtWinner) leaveOnceSilent(c, report);
-    const ended = this.change;
-    this.change = new AbortController();
-    ended.abort();
+    this.signalChange();
   }
   /** @param {number | undefined} node undefined for the URLs that have not been reached yet */
   urlsOf(node) {

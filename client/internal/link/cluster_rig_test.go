@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/leaderfeed"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,13 +28,16 @@ var (
 // fakeCluster is three nodes and a load balancer, for tests on a simulated clock. Node 0 leads in epoch 1.
 type fakeCluster struct {
 	t     *testing.T
+	id    clusterID
 	nodes []*fakeNode
 	done  chan struct{}
 
 	mu               sync.Mutex
-	hidesAdvertised  bool  // dials to the advertised addresses hang
-	isOld            bool  // the nodes do not offer WATCH
-	balanced         []int // the nodes to which the load balancer sends connections in turn
+	hidesAdvertised  bool // dials to the advertised addresses hang
+	isOld            bool // the nodes do not offer WATCH
+	isFenced         bool
+	leadsElsewhere   map[string]*fakeCluster // by address: another cluster that has it
+	balanced         []int                   // the nodes to which the load balancer sends connections in turn
 	balancerRequests int
 	dialed           []string
 }
@@ -48,8 +52,10 @@ type fakeNode struct {
 	conns    map[net.Conn]bool // true for a watcher
 }
 
-func newFakeCluster(t *testing.T) *fakeCluster {
-	c := &fakeCluster{t: t, done: make(chan struct{}), balanced: []int{0, 1, 2}}
+func newFakeCluster(t *testing.T) *fakeCluster { return newFakeClusterWithID(t, 1) }
+
+func newFakeClusterWithID(t *testing.T, id byte) *fakeCluster {
+	c := &fakeCluster{t: t, id: clusterID{id}, done: make(chan struct{}), balanced: []int{0, 1, 2}}
 	for id := range uint16(ClusterSize) {
 		c.nodes = append(c.nodes, &fakeNode{id: id, feed: leaderfeed.New(id), conns: map[net.Conn]bool{}})
 	}
@@ -71,7 +77,7 @@ func (c *fakeCluster) announce(leader uint16, epoch uint32, flags uint16, nodes 
 		for i, addr := range nodeAddrs {
 			l.Nodes = append(l.Nodes, protocol.NodeAddr{NodeID: uint16(i), Addr: addr})
 		}
-		c.nodes[id].feed.Publish([16]byte{1}, l)
+		c.nodes[id].feed.Publish(c.id, l)
 	}
 }
 
@@ -118,6 +124,10 @@ func (c *fakeCluster) dialedAddrs() (addrs []string) {
 func (c *fakeCluster) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	c.mu.Lock()
 	c.dialed = append(c.dialed, addr)
+	if other := c.leadsElsewhere[addr]; other != nil {
+		c.mu.Unlock()
+		return other.dial(ctx, "", addr)
+	}
 	index := max(slices.Index(nodeAddrs, addr), slices.Index(forwardedAddrs, addr))
 	if addr == balancerAddr {
 		index = c.balanced[c.balancerRequests%len(c.balanced)]
@@ -169,9 +179,9 @@ func (c *fakeCluster) serve(n *fakeNode, conn net.Conn) {
 }
 
 func (c *fakeCluster) respond(n *fakeNode, conn net.Conn, op protocol.Op, payload []byte) []byte {
-	var isOld bool
+	var isOld, isFenced bool
 	var delay time.Duration
-	c.change(func() { isOld, delay = c.isOld, n.delay })
+	c.change(func() { isOld, isFenced, delay = c.isOld, c.isFenced, n.delay })
 	state := n.feed.Current()
 	switch {
 	case op == protocol.OpConnect && isOld:
@@ -190,6 +200,8 @@ func (c *fakeCluster) respond(n *fakeNode, conn net.Conn, op protocol.Op, payloa
 			c.sleep(time.Duration(m.WaitMs)*time.Millisecond, state.Replaced())
 		}
 		return n.feed.Current().Leadership.AppendOK(nil)
+	case state.Leadership.LeaderID == n.id && isFenced:
+		return protocol.AppendErr(nil, protocol.CodeMetadataReadOnly, op, waits.FencedText)
 	case state.Leadership.LeaderID == n.id:
 		c.sleep(delay, nil)
 		return protocol.AppendErr(nil, protocol.CodeUnknownTopic, op, "")

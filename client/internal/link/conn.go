@@ -114,6 +114,9 @@ func (c *Conn) NextFrame() (protocol.Op, []byte, error) {
 		}
 		if n > 0 {
 			c.unreadStart += n
+			if isFenceRefusal(op, payload) && c.tracker != nil {
+				c.tracker.nodes.onFenced(c.BrokerInfo.ClusterID)
+			}
 			r := c.renewal.Load()
 			if (r != nil && r.consumeResponse(op, payload)) ||
 				(op == protocol.OpErr && c.leaderCheck.consumeResponse(payload)) {

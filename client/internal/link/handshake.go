@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/tlsio"
@@ -38,12 +37,15 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 		conn, err = ln.connect(ctx, addr, timeout, protocol.WireVersion, token)
 	}
 	if err == nil {
-		if err = ln.Nodes.checkCluster(conn); err == nil {
+		// The watch tries addresses that no session needs, so what it finds never moves the Link to another cluster.
+		if err = ln.Nodes.admit(conn, !IsWatchDial(ctx)); err == nil {
 			ln.leaders.onOpened(conn)
 			ln.watch.startIfNeeded()
 			return conn, nil
 		}
 		conn.Close()
+	} else {
+		ln.Nodes.onUnreachable(addr)
 	}
 	// The error may match a context error only if the caller's own context has ended.
 	switch {
@@ -110,31 +112,6 @@ func introductionFrames(cfg *Config, offered protocol.Features) (frames []byte) 
 		frames = new(protocol.PartitionsQuery).AppendFrame(frames)
 	}
 	return frames
-}
-
-// checkCluster returns an error if conn reaches the wrong cluster. If PinClusterID has set an id, every node must
-// report it. Otherwise the nodes at the configured addresses determine the id, since a restore from a backup may change
-// it. A node at any other address must then report the same id. A version 1 broker reports no id; see
-// unconfiguredLeaderHints.
-func (n *Nodes) checkCluster(conn *Conn) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	var none [16]byte
-	switch id := conn.BrokerInfo.ClusterID; {
-	case n.clusterIDPinned:
-		if id != n.clusterID {
-			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): "+
-				"check the replica group's addresses", id, n.clusterID)
-		}
-	case slices.Contains(n.addrs, conn.Addr):
-		if id != none {
-			n.clusterID = id
-		}
-	case conn.IsProtocolV2 && n.clusterID != none && id != n.clusterID:
-		return fmt.Errorf("the advertised leader address reaches another cluster (id %x, expected %x): "+
-			"give the client an address for every node", id, n.clusterID)
-	}
-	return nil
 }
 
 // handshakeTLS performs the TLS handshake, and closes nc if that fails.

@@ -44,16 +44,18 @@ func (e *election) untilNext(ctx context.Context) (context.Context, context.Canc
 }
 
 // leaderTracker collects what the nodes report of their leader, when a connection opens and in response to WATCH. When
-// it hears of a later epoch, it closes the connections to the replaced leader. It is safe for concurrent use.
+// it hears of a later epoch, it closes the connections to the replaced leader. Node ids and epochs mean something only
+// within one cluster, so it takes reports only from the cluster that Nodes has chosen. It is safe for concurrent use.
 type leaderTracker struct {
 	nodes *Nodes
 
 	mu          sync.Mutex
-	clusterID   [16]byte
+	clusterID   clusterID
 	latest      *election
 	endLatest   context.CancelFunc
 	directory   nodeDirectory
 	conns       map[*Conn]struct{} // the open ones
+	watchConn   *Conn              // the last one that leaderWatch has used
 	offersWatch bool               // a node has offered WATCH
 	roundTrip   time.Duration      // the shortest of a CONNECT
 }
@@ -88,12 +90,12 @@ func (t *leaderTracker) onOpened(conn *Conn) {
 	if t.roundTrip == 0 || conn.connectRoundTrip < t.roundTrip {
 		t.roundTrip = conn.connectRoundTrip
 	}
-	if report, cluster := conn.BrokerInfo.Leadership, conn.BrokerInfo.ClusterID; report != nil {
+	if report := conn.BrokerInfo.Leadership; t.follows(conn.BrokerInfo.ClusterID) && report != nil {
 		t.offersWatch = true
 		// A restore from a backup may lower the epoch, and breaks every connection.
 		mayBeRestored := len(t.conns) == 0 && report.Epoch < t.latest.epoch && !t.latest.isRecent()
-		if report.Epoch != 0 && (cluster != t.clusterID || mayBeRestored) {
-			t.startOver(cluster)
+		if report.Epoch != 0 && mayBeRestored {
+			t.startOver()
 		}
 		t.directory.record(conn.Addr, report, t.nodes.ConfiguredAddrs())
 		t.advance(report)
@@ -111,10 +113,7 @@ func (t *leaderTracker) onClosed(conn *Conn) {
 func (t *leaderTracker) onReport(cluster [16]byte, report *protocol.Leadership) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.latest.epoch == 0 && cluster == t.nodes.ClusterID() {
-		t.clusterID = cluster // no node knew a leader when the Link connected
-	}
-	if cluster != t.clusterID {
+	if !t.follows(cluster) {
 		return false
 	}
 	t.directory.advertised = report.Nodes
@@ -122,9 +121,40 @@ func (t *leaderTracker) onReport(cluster [16]byte, report *protocol.Leadership) 
 	return true
 }
 
+// useForWatch records conn as the watch's connection. It returns false if conn does not reach the Link's cluster.
+func (t *leaderTracker) useForWatch(conn *Conn) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.follows(conn.BrokerInfo.ClusterID) {
+		return false
+	}
+	t.watchConn = conn
+	return true
+}
+
+// follows reports whether cluster is the Link's. If the Link has moved since the last call, it first starts over, and
+// makes the watch leave the former cluster.
+func (t *leaderTracker) follows(cluster clusterID) bool {
+	current := t.nodes.ClusterID()
+	if current == t.clusterID {
+		return cluster == current
+	}
+	if t.clusterID != (clusterID{}) {
+		t.endLatest() // the watch may be in a long pause
+		t.latest = new(election)
+		t.latest.over, t.endLatest = context.WithCancel(context.Background())
+	}
+	if t.watchConn != nil {
+		t.watchConn.abortOnceSilent(0, errOtherCluster)
+	}
+	t.clusterID, t.watchConn, t.offersWatch = current, nil, false
+	t.startOver()
+	return cluster == current
+}
+
 // startOver forgets the leader and the nodes.
-func (t *leaderTracker) startOver(cluster [16]byte) {
-	t.clusterID, t.directory, t.latest = cluster, nodeDirectory{}, &election{over: t.latest.over}
+func (t *leaderTracker) startOver() {
+	t.directory, t.latest = nodeDirectory{}, &election{over: t.latest.over}
 }
 
 // advance acts on a report if its epoch is later than any before.
@@ -153,7 +183,9 @@ func (t *leaderTracker) advance(report *protocol.Leadership) {
 		grace = maxDrainTime
 	}
 	for conn := range t.conns {
-		if t.directory.reaches(conn, former.winner) {
+		// A session may still be at the cluster that the Link has moved from.
+		isElsewhere := conn.BrokerInfo.Leadership != nil && conn.BrokerInfo.ClusterID != t.clusterID
+		if !isElsewhere && t.directory.reaches(conn, former.winner) {
 			conn.abortOnceSilent(grace,
 				fmt.Errorf("%s: %w: node %d, in epoch %d", conn.Addr, errLeaderReplaced, report.LeaderID, report.Epoch))
 		}

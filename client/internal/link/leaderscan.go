@@ -97,10 +97,10 @@ func (ln *Link) disconnectNode(conn *Conn, why error) {
 	ln.closeIdleConns() // a former leader would still respond to lookups on them
 }
 
-// mayBeSameNode compares the nodes' ids or, for older nodes, their addresses.
+// mayBeSameNode compares the ids of the nodes and their clusters or, for older nodes, their addresses.
 func (c *Conn) mayBeSameNode(other *Conn) bool {
 	if ours, theirs := c.BrokerInfo.Leadership, other.BrokerInfo.Leadership; ours != nil && theirs != nil {
-		return ours.NodeID == theirs.NodeID
+		return ours.NodeID == theirs.NodeID && c.BrokerInfo.ClusterID == other.BrokerInfo.ClusterID
 	}
 	return c.RemoteAddr() == other.RemoteAddr()
 }

@@ -14,8 +14,7 @@ type Nodes struct {
 	leaderAddr       string   // the leader's address, from a redirect or a scan; tried before all others
 	formerLeaderAddr string   // a leader that could not be used and is not in addrs; tried after all others
 
-	clusterID       [16]byte // the id last reported at one of addrs; zero if none
-	clusterIDPinned bool     // clusterID came from a route, and every node must report it
+	cluster clusterIdentity
 }
 
 // ConfiguredAddrs returns the configured addresses, which the caller must not change.
@@ -25,11 +24,11 @@ func (n *Nodes) ConfiguredAddrs() []string {
 	return n.addrs
 }
 
-// ClusterID returns the id that the replica group last reported, or zero.
+// ClusterID returns the id of the Link's cluster, or zero.
 func (n *Nodes) ClusterID() [16]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.clusterID
+	return n.cluster.id
 }
 
 // ReplaceAddrs replaces the configured addresses, provided that the parameter cluster equals the current cluster id. It
@@ -38,8 +37,9 @@ func (n *Nodes) ClusterID() [16]byte {
 func (n *Nodes) ReplaceAddrs(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if cluster == n.clusterID && !slices.Equal(addrs, n.addrs) {
+	if cluster == n.cluster.id && !slices.Equal(addrs, n.addrs) {
 		n.addrs, n.firstIndex, n.leaderAddr, n.formerLeaderAddr = addrs, 0, "", ""
+		clear(n.cluster.foundAt)
 	}
 }
 
@@ -48,9 +48,32 @@ func (n *Nodes) ReplaceAddrs(cluster [16]byte, addrs []string) {
 func (n *Nodes) PinClusterID(id [16]byte) (changed bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	changed = id != n.clusterID
-	n.clusterID, n.clusterIDPinned = id, id != [16]byte{}
+	changed = id != n.cluster.id
+	n.cluster = clusterIdentity{id: id, isPinned: id != clusterID{}, foundAt: map[string]clusterID{}}
 	return changed
+}
+
+// admit returns an error if conn reaches the wrong cluster; see clusterIdentity.
+func (n *Nodes) admit(conn *Conn, mayMove bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cluster.admit(conn, n.addrs, mayMove)
+}
+
+// onUnreachable notes that an attempt to connect to addr has failed.
+func (n *Nodes) onUnreachable(addr string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.cluster.foundAt, addr)
+}
+
+// onFenced notes that a final backup has fenced the cluster with the given id.
+func (n *Nodes) onFenced(id clusterID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if id == n.cluster.id {
+		n.cluster.isFenced = true
+	}
 }
 
 // KnownAddrs returns the addresses of the known nodes in the order in which they are tried. An address may appear

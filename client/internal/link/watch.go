@@ -73,11 +73,12 @@ func (w *leaderWatch) startIfNeeded() {
 	}
 }
 
-// stopIfUnused reports whether nobody has held the watch for the duration linger. run must then return.
+// stopIfUnused reports whether nobody has held the watch for the duration linger, or the Link has moved to a broker
+// that offers none. run must then return.
 func (w *leaderWatch) stopIfUnused(linger time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.started = w.holders > 0 || time.Since(w.releasedAt) < linger
+	w.started = w.link.leaders.canWatch() && (w.holders > 0 || time.Since(w.releasedAt) < linger)
 	return !w.started
 }
 
@@ -97,6 +98,10 @@ func (w *leaderWatch) run() {
 			conn.Close()
 			if errors.Is(err, errWatchUnused) {
 				return
+			}
+			if errors.Is(err, errOtherCluster) { // the Link has moved
+				failures = -1
+				continue
 			}
 			// A node that ends each watch at once is full or stopping, and is asked less and less often.
 			if err == nil || time.Since(openedAt) >= watchResponseGrace {
@@ -148,7 +153,7 @@ func (w *leaderWatch) open() (conn *Conn, reachedLeader bool) {
 			return false
 		}
 		reachedLeader = w.leads(conn)
-		return !reachedLeader
+		return !reachedLeader && ln.leaders.useForWatch(conn)
 	})
 	return conn, reachedLeader && len(addrs) == 1
 }
@@ -181,7 +186,9 @@ func (w *leaderWatch) watchAt(conn *Conn) (wait time.Duration, err error) {
 			return wait, errWatchUnused
 		}
 		report, err = conn.awaitLeadership(request, watchResponseGrace+ln.leaders.shortestRoundTrip())
-		if err != nil {
+		if errors.Is(err, errOtherCluster) {
+			return wait, err
+		} else if err != nil {
 			ln.leaders.onNodeFailed(conn.BrokerInfo.Leadership.NodeID)
 			return wait, err
 		}

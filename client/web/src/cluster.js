@@ -1,6 +1,7 @@
 // Follows a cluster's elections: leaves a leader that was replaced, and connects to its successor.
 
 import { dial, openStaggered, withLeaderCheck } from "./dial.js";
+import { Identity } from "./identity.js";
 import { awaitLeadership } from "./leadership.js";
 import { BEAT, after } from "./timers.js";
 import { watch } from "./watch.js";
@@ -24,14 +25,21 @@ export class Cluster {
   constructor(urls, login, Socket) {
     this.given = urls;
     this.urls = typeof urls === "string" || urls instanceof URL ? [urls] : urls;
+    this.identity = new Identity(this.urls);
     /** @type {Dialer} */
-    this.dialer = { login, Socket, onopen: (url, c) => this.opened(url, c) };
+    this.dialer = {
+      login, Socket, onopen: (url, c) => this.opened(url, c, true), onunreachable: (url) => this.identity.unreachable(url),
+    };
+    /** @type {Dialer} The watch tries URLs that the application does not need, so it never moves to another cluster. */
+    this.watchDialer = { ...this.dialer, onopen: (url, c) => this.opened(url, c, false) };
     /** @type {Map<string | URL, number>} */
     this.nodeAt = new Map();
     /** @type {Connection | undefined} the application's */
     this.connection = undefined;
-    /** @type {string | undefined} */
+    /** @type {string | undefined} the cluster that epoch and leader belong to */
     this.id = undefined;
+    /** @type {Connection | undefined} the last one that the watch has used */
+    this.watcher = undefined;
     this.epoch = 0;
     /** @type {number | undefined} */
     this.leader = undefined;
@@ -44,7 +52,7 @@ export class Cluster {
     this.change = new AbortController();
   }
 
-  /** Aborts at the next election, or on close. */
+  /** Aborts at the next election or move, or on close. */
   get changed() { return this.change.signal; }
 
   get closed() { return this.closing.signal; }
@@ -96,11 +104,12 @@ export class Cluster {
    */
   use(c) {
     this.connection = c;
-    const report = c.leadership;
+    const [report, hasMoved] = [c.leadership, c.clusterId !== this.id];
+    if (hasMoved) this.startOver(c.clusterId);
     if (!report) return c;
-    // A restore from a backup may change the cluster's id, or lower its epoch.
-    if (c.clusterId !== this.id || (report.epoch < this.epoch && performance.now() - this.electedAt > RECENT)) {
-      [this.id, this.epoch, this.leader] = [c.clusterId, report.epoch, report.epoch > 0 ? report.leader : undefined];
+    // A restore from a backup may lower the epoch.
+    if (hasMoved || (report.epoch < this.epoch && performance.now() - this.electedAt > RECENT)) {
+      [this.epoch, this.leader] = [report.epoch, report.epoch > 0 ? report.leader : undefined];
     }
     if (report.node === this.leader) this.winnerIsUntried = false;
     if (!this.watching) watch(this);
@@ -109,10 +118,30 @@ export class Cluster {
   }
 
   /**
+   * Forgets the former cluster's leader, and makes the watch leave that cluster.
+   * @param {string} id
+   */
+  startOver(id) {
+    [this.id, this.epoch, this.leader, this.failed, this.winnerIsUntried] = [id, 0, undefined, undefined, false];
+    this.watcher?.giveUp(new ConnectionError("the client has moved to another cluster"));
+    this.signalChange();
+  }
+
+  signalChange() {
+    const ended = this.change;
+    this.change = new AbortController();
+    ended.abort();
+  }
+
+  /**
    * @param {string | URL} url
    * @param {Connection} c has just logged in there
+   * @param {boolean} mayMove
    */
-  opened(url, c) {
+  opened(url, c, mayMove) {
+    const former = this.identity.id;
+    this.identity.admit(c, mayMove);
+    if (this.identity.id !== former) this.nodeAt.clear();
     if (!c.leadership) return;
     const { node } = c.leadership;
     this.nodeAt.set(url, (this.nodeAt.get(url) ?? node) === node ? node : SEVERAL);
@@ -132,9 +161,7 @@ export class Cluster {
     const isAtWinner = c?.leadership?.node === report.leader && !c.over;
     this.winnerIsUntried = !isAtWinner;
     if (c?.leadership && !c.over && !isAtWinner) leaveOnceSilent(c, report);
-    const ended = this.change;
-    this.change = new AbortController();
-    ended.abort();
+    this.signalChange();
   }
 
   /** @param {number | undefined} node undefined for the URLs that have not been reached yet */

@@ -8,10 +8,10 @@ import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
-  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, GROWS_TOPICS,
-  JOBS, LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME, RESUMES_LEASES, REVOKE,
-  Reader, SHARED, SHARED_GROUP, SILENT, STREAM, TELLS_LEASES, UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER,
-  UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, FENCED_TEXT,
+  GROWS_TOPICS, JOBS, LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME,
+  RESUMES_LEASES, REVOKE, Reader, SHARED, SHARED_GROUP, SILENT, STREAM, TELLS_LEASES, UNKNOWN_GROUP,
+  UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
@@ -62,7 +62,8 @@ export class Connection {
     this.oneURL = false;
     /** @type {string | URL} */
     this.url = "";
-    this.clusterId = "";
+    this.clusterId = ""; // if the node reports none
+    this.onfenced = () => {}; // is called with each refusal that a final backup has caused
     /** @type {Leadership | undefined} as of CONNECT, if the node reports it */
     this.leadership = undefined;
     this.pace = BEAT;
@@ -466,6 +467,7 @@ export class Connection {
       case Op.ERR: {
         const [code, about] = [r.u16(), r.u8()];
         const err = new BrokerError(code, decoder.decode(r.take(r.u16())));
+        if (err.message.includes(FENCED_TEXT)) this.onfenced();
         if (about === Op.MSG) queueMicrotask(() => this.onerror(err)); // a subscription gets no further for now; it is no answer
         else if (this.waiting.first?.op === about) this.waiting.shift().reject(err);
         else this.last = err; // nobody has asked for it: the broker closes the connection

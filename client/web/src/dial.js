@@ -21,7 +21,9 @@ const [FIRST_STAGGER, MAX_STAGGER] = [200, 750];
  * @typedef {object} Dialer
  * @property {Login} login
  * @property {typeof WebSocket} Socket
- * @property {(url: string | URL, c: Connection) => void} onopen is called after each successful CONNECT
+ * @property {(url: string | URL, c: Connection) => void} onopen is called after each successful CONNECT, and throws to
+ *   refuse the node
+ * @property {(url: string | URL) => void} onunreachable is called after an attempt that did not get so far
  */
 
 /**
@@ -123,6 +125,14 @@ function unreachable(url) {
 function abandoned(url) { return new ConnectionError(`the attempt to connect to ${url} was abandoned`); }
 
 /**
+ * Returns the id in hexadecimal, or "" for the zeros of a node that has none.
+ * @param {Uint8Array} id
+ */
+function formatClusterId(id) {
+  return id.some(Boolean) ? Array.from(id, (byte) => byte.toString(16).padStart(2, "0")).join("") : "";
+}
+
+/**
  * open connects to one node; if it has to lead, others are refused.
  * @param {string | URL} url
  * @param {Dialer} dialer
@@ -154,11 +164,12 @@ async function open(url, dialer, options = {}) {
     c = new Connection(socket);
     c.url = url;
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
-    if (version > 1) [c.version, c.features] = [version, result.u32()];
-    if (c.features & REPORTS_LEADERS) {
+    if (version > 1) {
+      [c.version, c.features] = [version, result.u32()];
       result.u16(); // the feature level
-      [c.clusterId, c.leadership] = [result.take(CLUSTER_ID_BYTES).join(), readLeadership(result)];
+      c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     }
+    if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
     if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
@@ -168,6 +179,7 @@ async function open(url, dialer, options = {}) {
     return c;
   } catch (e) {
     socket.close();
+    if (!c?.clusterId) dialer.onunreachable(url);
     c?.end(/** @type {Error} */ (e));
     if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, dialer, { ...options, version: 1 });
     const retry = () => open(url, dialer, { ...options, retries: retries - 1 });

@@ -28,9 +28,9 @@ export async function watch(cluster) {
   for (let pause = FIRST_PAUSE; !cluster.closed.aborted;) {
     const [{ changed }, urls] = [cluster, cluster.followerURLs()];
     let longest = MAX_PAUSE;
-    const c = await openStaggered(urls, cluster.dialer, changed, ({ leadership }) => {
+    const c = await openStaggered(urls, cluster.watchDialer, changed, ({ leadership, clusterId }) => {
       if (leadership && cluster.urls.length === 1 && urls.length === 1) longest = MAX_FUTILE_PAUSE;
-      return leadership !== undefined && leadership.node !== cluster.leader;
+      return leadership !== undefined && clusterId === cluster.id && leadership.node !== cluster.leader;
     }, YIELD);
     let delay = pause * (1 + Math.random() / 4);
     pause = Math.min(2 * pause, c ? MAX_PAUSE : longest);
@@ -56,11 +56,12 @@ export async function watch(cluster) {
  * @returns {Promise<number>} the last wait that the node asked for
  */
 async function watchAt(cluster, c, report) {
+  cluster.watcher = c;
   c.stopLooking?.(); // the requests below are its keepalive
   const leave = () => c.giveUp(new ConnectionError("the watch has ended"));
   const nextWait = () => Math.min(Math.max(report.wait, MIN_WAIT), MAX_WAIT);
   cluster.closed.addEventListener("abort", leave);
-  while (!c.over && !cluster.closed.aborted && report.node !== cluster.leader) {
+  while (!c.over && !cluster.closed.aborted && c.clusterId === cluster.id && report.node !== cluster.leader) {
     const stopTimer = after(nextWait() + GRACE, leave);
     try {
       report = await awaitLeadership(c, report.epoch, nextWait(), DEDICATED);

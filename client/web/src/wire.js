@@ -57,6 +57,7 @@ export const INVALID_SETTINGS_TEXT = "group settings: "; // starts its text if n
 export const UNKNOWN_GROUP = 0x2005;
 export const AUTH_FAILED = 0x0006;
 export const EXPIRED_TEXT = "the token has expired"; // starts the text of that AUTH_FAILED
+export const FENCED_TEXT = "writes are fenced by a final backup"; // only its text identifies that refusal
 export const TOKEN_EXPIRED = 0x0061;
 export const KEYS_UNAVAILABLE = 0x0062;
 export const UNSUPPORTED_VERSION = 0x0004;

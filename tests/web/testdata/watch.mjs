@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as settle } from "node:timers/promises";
 import { connect } from "./support.mjs";
-import { NOT_LEADER, Op, REPORTS_LEADERS, Reader, UNKNOWN_TOPIC, frame, pack } from "../../../client/web/src/wire.js";
+import { FENCED_TEXT, NOT_LEADER, Op, REPORTS_LEADERS, Reader, UNKNOWN_TOPIC, frame, pack } from "../../../client/web/src/wire.js";
 
 const NODES = ["ws://a", "ws://b", "ws://c"];
 const BALANCER = "ws://balancer";
@@ -45,15 +45,16 @@ function simulateClock(t) {
 }
 
 /** Three nodes and a load balancer. Node 0 leads in epoch 1. */
-function fakeCluster({ old = false } = {}) {
+function fakeCluster({ old = false, id: clusterId = 1 } = {}) {
   const nodes = NODES.map((_, id) => ({ id, epoch: 1, leader: 0, silent: false, killed: false, sockets: new Set() }));
-  const cluster = { dials: 0, turn: 0, balanced: [0, 1, 2], nodes };
+  const cluster = { dials: 0, turn: 0, balanced: [0, 1, 2], nodes, fenced: false, elsewhere: new Map() };
   const report = (n) => [[2, n.id], [4, n.epoch], [2, n.leader], [2, 0], [4, 1000], [2, 0]];
 
   class Socket {
     /** @param {string} url */
     constructor(url) {
       cluster.dials++;
+      if (cluster.elsewhere.has(url)) return cluster.elsewhere.get(url)();
       this.node = nodes[url === BALANCER ? cluster.balanced[cluster.turn++ % cluster.balanced.length] : NODES.indexOf(url)];
       const { silent, killed, sockets } = this.node;
       if (!silent && !killed) sockets.add(this);
@@ -63,12 +64,14 @@ function fakeCluster({ old = false } = {}) {
     send(f) {
       const [op, r, n] = [f[4], new Reader(f.subarray(5)), this.node];
       if (op === Op.CONNECT) {
-        this.ok(op, [[4, old ? 0 : REPORTS_LEADERS], [2, 6], new Uint8Array(16), ...(old ? [] : report(n))]);
+        this.ok(op, [[4, old ? 0 : REPORTS_LEADERS], [2, 6], new Uint8Array(16).fill(clusterId), ...(old ? [] : report(n))]);
       } else if (op === Op.WATCH) {
         const [epoch, wait] = [r.u32(), r.u32()];
         this.isWatcher = r.u16() === 1;
         this.watch = setTimeout(() => this.endWatch(), wait);
         if (epoch !== n.epoch) this.endWatch();
+      } else if (n.leader === n.id && cluster.fenced) {
+        this.reply(frame(Op.ERR, [2, 0x6002], [1, op], [2, FENCED_TEXT.length], Buffer.from(FENCED_TEXT)));
       } else if (n.leader !== n.id || Buffer.from(f).includes("$none")) {
         this.reply(frame(Op.ERR, [2, n.leader === n.id ? UNKNOWN_TOPIC : NOT_LEADER], [1, op], [2, 0]));
       } else {
@@ -88,6 +91,8 @@ function fakeCluster({ old = false } = {}) {
 
   return Object.assign(cluster, {
     Socket,
+    /** Makes a URL lead to a node of another cluster. */
+    giveAway(url, other, node) { cluster.elsewhere.set(url, () => new other.Socket(NODES[node])); },
     silence(id) { nodes[id].silent = true; },
     kill(id) {
       nodes[id].killed = true;
@@ -184,3 +189,60 @@ test("older nodes are not watched", async (t) => {
   assert.equal(cluster.dials, 1);
   mq.close();
 });
+
+/** Starts a client whose third URL leads to the leader of another cluster. */
+async function startWithStaleURL(/** @type {TestContext} */ t) {
+  const [pass, cluster, other] = [simulateClock(t), fakeCluster(), fakeCluster({ id: 2 })];
+  other.announce(2, 2, 0, 1, 2);
+  cluster.giveAway(NODES[2], other, 2);
+  const mq = await connect(NODES, { reconnect: true, WebSocket: cluster.Socket });
+  await pass(500);
+  return { pass, cluster, other, mq };
+}
+
+for (let round = 0; round < 8; round++) { // the watch tries the URLs in random order
+  test("another cluster is not watched, and its election ends no connection", async (t) => {
+    const { pass, cluster, other, mq } = await startWithStaleURL(t);
+    const { connection } = mq;
+    other.announce(1, 3, 0, 1, 2);
+    await pass(1000);
+    assert.equal(connection.cause, undefined);
+    assert.deepEqual([cluster.watched(), other.watched()], [[1], []]);
+    mq.close();
+  });
+}
+
+test("a publish waits for its own cluster", async (t) => {
+  const { pass, cluster, mq } = await startWithStaleURL(t);
+  [0, 1].forEach(cluster.kill);
+  let storedAt;
+  mq.publish("t", "x").then(({ sequence }) => (storedAt = Number(sequence)));
+  await pass(20000);
+  assert.equal(storedAt, undefined);
+  cluster.restart(0);
+  await pass(5000);
+  assert.equal(storedAt, 0);
+  mq.close();
+});
+
+const NEW_NODES = ["ws://x", "ws://y", "ws://z"];
+for (const [name, urls, moved, leave] of [
+  ["a restore in place", NODES, NODES, (cluster) => [0, 1, 2].forEach(cluster.kill)],
+  ["a final backup", [...NODES, ...NEW_NODES], NEW_NODES, (cluster) => (cluster.fenced = true)],
+]) {
+  test(`after ${name}, the new cluster is watched`, async (t) => {
+    const [pass, old, restored] = [simulateClock(t), fakeCluster(), fakeCluster({ id: 2 })];
+    restored.announce(1, 1, 0, 1, 2);
+    [0, 1, 2].forEach(restored.kill);
+    NEW_NODES.forEach((url, node) => old.giveAway(url, restored, node));
+    const mq = await connect(urls, { reconnect: true, WebSocket: old.Socket });
+    await pass(1000);
+    moved.forEach((url, node) => old.giveAway(url, restored, node));
+    [0, 1, 2].forEach(restored.restart);
+    leave(old);
+    await pass(10000);
+    assert.equal((await mq.publish("t", "x")).sequence, 1n);
+    assert.deepEqual([old.watched().length, restored.watched().length], [0, 1]);
+    mq.close();
+  });
+}
