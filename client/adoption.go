@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // An adoption turns a plain topic into a spread topic. The existing partitions become its first share, which is the
@@ -33,7 +34,7 @@ func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, caus
 	if !c.isAdoptionError(cause) {
 		return nil, cause
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
 	a, err := c.lookUpAdoption(ctx, t, b)
 	// Drop the error's type, so that the application does not mistake this internal timeout for its own deadline.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/definition"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -76,7 +77,7 @@ func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *
 	if opts.ContinueWithoutLeader {
 		limit = min(limit, otherPlacementsTimeout)
 	}
-	bounded, cancel := context.WithTimeout(ctx, limit)
+	bounded, cancel := netdial.WithTimeout(ctx, limit)
 	defer cancel()
 	exists, err := s.groupDefinition(route).ensureGroup(bounded, share, func() {
 		select {
@@ -105,7 +106,7 @@ func (s *spreadConsumer) inheritGroupSettings(ctx context.Context, share *Client
 	opts *ConsumerOptions, added bool,
 ) (err error) {
 	route := s.members.route()
-	bounded, cancel := context.WithTimeout(ctx, share.cfg.DialTimeout)
+	bounded, cancel := netdial.WithTimeout(ctx, share.cfg.DialTimeout)
 	defer cancel()
 	if !opts.ContinueWithoutLeader {
 		bounded = ctx

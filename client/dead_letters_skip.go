@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -23,7 +24,7 @@ func (c *Client) skippableDeadLetterPlacements(ctx context.Context, route *Route
 	if deadline, ok := ctx.Deadline(); ok {
 		grace = min(grace, time.Until(deadline)/3)
 	}
-	ctx, cancel := context.WithTimeout(ctx, grace)
+	ctx, cancel := netdial.WithTimeout(ctx, grace)
 	defer cancel()
 	sources, problems := make([]*stat.LetterSources, len(route.Shares)), make([]error, len(route.Shares))
 	// Failures are not returned here, because the caller's own requests will report them.

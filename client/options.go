@@ -94,7 +94,8 @@ func WithLogger(l *slog.Logger) Option {
 	return func(c *config) { c.link.Logger = l }
 }
 
-// WithDialTimeout bounds one attempt to connect and authenticate. The default is 5 s.
+// WithDialTimeout bounds one attempt to connect and authenticate. The default is 5 s. The lookup of a host name
+// has another 15 s.
 func WithDialTimeout(d time.Duration) Option { return func(c *config) { c.link.DialTimeout = d } }
 
 // WithKeepalive sets how long a connection may be idle before a PING is sent. The maximum is 40 s, because the broker
@@ -109,7 +110,7 @@ func WithBackoff(first, longest time.Duration) Option {
 	return func(c *config) { c.link.BackoffMin, c.link.BackoffMax = first, longest }
 }
 
-// WithDialer replaces the function that opens TCP connections, for proxies and tests. nil is the default, net.Dialer.
+// WithDialer replaces the function that opens TCP connections, for proxies and tests. nil is the default.
 func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, error)) Option {
 	return func(c *config) { c.link.Dial = dial }
 }

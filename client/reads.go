@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -200,7 +201,7 @@ func (c *Client) openFollower(ctx context.Context, leader *readConn) (*readConn,
 
 // openReadConn connects to one node, in whatever role, and looks the topic up there.
 func (c *Client) openReadConn(ctx context.Context, addr, topic string) (*readConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(c.cfg.DialTimeout, followerTimeout))
+	ctx, cancel := netdial.WithTimeout(ctx, min(c.cfg.DialTimeout, followerTimeout))
 	defer cancel()
 	l, err := c.link.Open(ctx, addr, c.cfg.DialTimeout)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -165,7 +166,7 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 
 // checkOneCluster refuses a list of addresses that mixes clusters. Nodes that are down cannot be checked.
 func (s session) checkOneCluster(ctx context.Context, g control.Group) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	for _, addr := range g.Addrs {
 		conn, err := s.brokers.dial(ctx, control.Group{Addrs: []string{addr}})
@@ -184,7 +185,7 @@ func (s session) checkOneCluster(ctx context.Context, g control.Group) error {
 
 // answers reports whether a node of the group accepts a connection.
 func (s session) answers(ctx context.Context, g control.Group) bool {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := s.brokers.dial(ctx, g)
 	if err == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -248,7 +249,7 @@ func (s session) extendTopic(ctx context.Context, name, group string, partitions
 // currentSettings reads a topic's settings from one of its shares. They are changed through the brokers, so etcd does not have them.
 func (s session) currentSettings(ctx context.Context, r *control.Registry, t *control.Topic) ([]byte, error) {
 	read := func(g control.Group) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		ctx, cancel := netdial.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		conn, err := s.brokers.dial(ctx, g)
 		if err != nil {

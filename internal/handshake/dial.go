@@ -5,11 +5,13 @@ import (
 	"crypto/tls"
 	"net"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // Dial is tls.Dialer.DialContext for a handshake that computes only with a place.
 func (q *Queue) Dial(ctx context.Context, addr string, config *tls.Config) (net.Conn, error) {
-	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	tcp, err := netdial.Dialer{}.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

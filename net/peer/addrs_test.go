@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 func TestLink_FollowsANameToItsNewAddress(t *testing.T) {
@@ -19,13 +20,14 @@ func TestLink_FollowsANameToItsNewAddress(t *testing.T) {
 		t.Skipf("another process has the port: %v", err)
 	}
 	var moved atomic.Bool
-	d := dialer{perAddressTimeout: 10 * time.Second, lookup: func(context.Context, string) ([]net.IPAddr, error) {
+	d := netdial.Dialer{PerAddressTimeout: 10 * time.Second}
+	d.Lookup = func(context.Context, string) ([]net.IPAddr, error) {
 		if moved.Load() {
 			return []net.IPAddr{{IP: net.IPv4(127, 0, 0, 4)}}, nil
 		}
 		return []net.IPAddr{{IP: first.Addr().(*net.TCPAddr).IP}}, nil
-	}}
-	caller := startNode(t, 1, own, map[replica.NodeID]string{2: "mq2:" + port}, func(o *Options) { o.Dial = d.dial })
+	}
+	caller := startNode(t, 1, own, map[replica.NodeID]string{2: "mq2:" + port}, func(o *Options) { o.Dial = d.Dial })
 	back := map[replica.NodeID]string{1: own.Addr().String()}
 	old := startNode(t, 2, first, back, func(*Options) {})
 	caller.rec.wait(t, "the connection to the old address", 1, connectedOn(peerwire.Control, 2))

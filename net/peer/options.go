@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // Options configures a Transport. The zero value of a field means its default.
@@ -167,7 +168,7 @@ func (o *Options) setDefaults() {
 		o.Logger = slog.Default()
 	}
 	if o.Dial == nil {
-		o.Dial = (&dialer{o.DialTimeout, net.DefaultResolver.LookupIPAddr}).dial
+		o.Dial = netdial.Dialer{PerAddressTimeout: o.DialTimeout}.Dial
 	}
 	if o.maxVersion == 0 {
 		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.NewestVersion() // older versions lack formats of the base feature level

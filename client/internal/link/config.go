@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/leaderfeed"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // TLSSource returns the TLS configuration for a new connection. A nil result is the default configuration.
@@ -59,7 +60,7 @@ func DefaultConfig() Config {
 
 func (c *Config) fillDefaults(nodes int) {
 	if c.Dial == nil {
-		c.Dial = (&net.Dialer{}).DialContext
+		c.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return netdial.Dialer{}.Dial(ctx, addr) }
 	}
 	if c.Keepalive == 0 {
 		c.Keepalive = singleNodeKeepalive

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -100,6 +101,9 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 			return nil, ErrClosed
 		}
 		if end := ContextErr(ctx); end != nil {
+			if errors.As(err, new(*net.DNSError)) { // other errors would only repeat that the context has ended
+				failures.add(addr, err)
+			}
 			return nil, WithLastError(end, failures.bestErr)
 		}
 		code, refused := protocol.CodeOf(err)

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,12 +10,13 @@ import (
 	"os"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Open connects to addr and authenticates within timeout. Each connection negotiates its own protocol version, because
-// the nodes of a cluster are upgraded one at a time.
+// Open connects to addr and authenticates within timeout, not counting the lookup of a name. Each connection
+// negotiates its own protocol version, because the nodes of a cluster are upgraded one at a time.
 func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
 	if ln.cfg.TokenCache != nil {
 		return ln.openWithTokenSource(caller, addr, timeout)
@@ -27,7 +29,7 @@ func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration)
 const maxKeyFetchRetries = 5
 
 func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
-	ctx, cancel := context.WithTimeout(caller, timeout)
+	ctx, cancel := netdial.WithTimeout(caller, timeout)
 	defer cancel()
 	conn, err := ln.connect(ctx, addr, timeout, protocol.WireVersion2, token)
 	for i := 0; i < maxKeyFetchRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
@@ -48,7 +50,13 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 		ln.Nodes.onUnreachable(addr)
 	}
 	// The error may match a context error only if the caller's own context has ended.
+	lookup, isLookup := errors.AsType[*net.DNSError](err)
 	switch {
+	case isLookup && (lookup.IsTimeout || ctx.Err() != nil):
+		err = &net.DNSError{
+			Name: lookup.Name, Err: "no name server has responded", IsTimeout: true,
+			UnwrapErr: cmp.Or(caller.Err(), os.ErrDeadlineExceeded),
+		}
 	case caller.Err() != nil:
 		err = caller.Err()
 	case ctx.Err() != nil:

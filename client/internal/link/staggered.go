@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -22,7 +23,7 @@ const (
 func (ln *Link) openStaggered(
 	ctx context.Context, addrs []string, timeout, pause time.Duration, accept func(*Conn) bool,
 ) *Conn {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := netdial.WithTimeout(ctx, timeout)
 	defer cancel()
 	results := make(chan *Conn) // nil for a failure
 	attempt := func(addr string) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -55,7 +56,7 @@ func Ask(ctx context.Context, c *client.Client, q protocol.Stats) (*stat.Report,
 // Collect asks every other replica group that q concerns, concurrently and for at most timeout. home is the report of c's own group for the same
 // query with Routes.
 func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protocol.Stats, timeout time.Duration) *Collection {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := netdial.WithTimeout(ctx, timeout)
 	defer cancel()
 	q.Routes = isLetterTopic(q.Topic) // for LetterSources
 	groups := slices.DeleteFunc(slices.Clone(home.ReplicaGroups), func(g protocol.Share) bool { return !concerns(q, home.Routes, g.Group) })

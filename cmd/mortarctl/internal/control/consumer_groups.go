@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/internal/definition"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -38,7 +39,7 @@ func (s *syncer) copyGroups(ctx context.Context, r *Registry, route *Route) erro
 			founders = append(founders, g.share(int(share.Partitions)))
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return s.broker.CopyGroups(ctx, route.Topic, founders)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -91,7 +92,7 @@ func (d *Definitions) holders(r *Route) []*keeper {
 
 // converge brings one share of a route in line. For the first share, that is to make it the authority.
 func (d *Definitions) converge(ctx context.Context, r *Route, share int) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var shares []definition.Share
 	for i, k := range d.holders(r) {
@@ -203,7 +204,7 @@ func (k *keeper) run(ctx context.Context) {
 
 // list refreshes what is known of the group's shares, and returns the registry.
 func (k *keeper) list(ctx context.Context) *Registry {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	list, err := definition.List(ctx, k)
 	if err != nil { // the next connection reads the credentials again

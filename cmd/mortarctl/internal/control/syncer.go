@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -113,7 +114,7 @@ func (s *syncer) disconnect() {
 
 // refresh connects if necessary, checks that the group has a leader, and lists its routes if that is due.
 func (s *syncer) refresh(ctx context.Context, g Group) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if s.broker == nil {
 		broker, err := s.dial(ctx, g)
@@ -239,7 +240,7 @@ func (s *syncer) heldAs(r *Route) (protocol.TopicRoute, bool) {
 }
 
 func (s *syncer) set(ctx context.Context, r protocol.TopicRoute, settings []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	switch err := s.broker.SetRoute(ctx, r, settings); {
 	case err != nil:

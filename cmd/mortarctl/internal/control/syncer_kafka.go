@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -16,7 +17,7 @@ type kafkaView struct {
 
 // read asks for the group's status.
 func (k *kafkaView) read(ctx context.Context, b Broker) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	k.status, err = b.KafkaStatus(ctx, kafkahome.StatusRequest{})
 	return k.note(err)
@@ -41,7 +42,7 @@ func (k *kafkaView) configure(ctx context.Context, b Broker, r *Registry, g *Gro
 	if k.refusal != "" || (!joins && !leaves) || newer || held.Equal(&r.Kafka) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := b.ConfigureKafka(ctx, r.Kafka); err != nil {
 		return k.note(err)
@@ -86,7 +87,7 @@ func (k *kafkaView) extendGroups(ctx context.Context, b Broker, next *Route, hel
 	if !isHome || held.ID != next.ID || next.Partitions() <= held.Partitions() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	e := kafkahome.Extension{Topic: next.Topic, Route: next.ID, Partitions: uint16(next.Partitions())}
 	if err := b.ExtendKafkaGroups(ctx, e); !Refused(err) {

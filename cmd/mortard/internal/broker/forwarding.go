@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
@@ -31,7 +32,7 @@ var forwardingHandshakes = handshake.Shared.NewQueue()
 // dialBroker connects to another broker's client port, with TLS if this node's own port has it.
 func dialBroker(ctx context.Context, secure *config.TLS, addr string) (net.Conn, error) {
 	if secure == nil {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return netdial.Dialer{}.Dial(ctx, addr)
 	}
 	return forwardingHandshakes.Dial(ctx, addr, secure.Forwarding())
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // Client sends requests to the admin addresses of an invocation. It has no state of its own.
@@ -27,8 +28,8 @@ const hedgeAfter = 500 * time.Millisecond
 
 // hedgeFor returns hedgeAfter, or less if that is needed to query all nodes in half of ctx's remaining time.
 func hedgeFor(ctx context.Context, nodes int) time.Duration {
-	if end, ok := ctx.Deadline(); ok {
-		return min(hedgeAfter, max(time.Until(end), time.Millisecond)/time.Duration(2*nodes))
+	if left, ok := netdial.TimeLeft(ctx); ok {
+		return min(hedgeAfter, max(left, time.Millisecond)/time.Duration(2*nodes))
 	}
 	return hedgeAfter
 }
@@ -163,7 +164,7 @@ func (c Client) FetchNewest(ctx context.Context, path string, query url.Values, 
 // firstTryContext bounds a request that has a fallback, so that a hung node does not use up the whole timeout.
 func (c Client) firstTryContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if hosts, err := c.inv.AdminHosts(); err == nil && len(hosts) > 1 {
-		return context.WithTimeout(ctx, min(c.inv.Timeout/3, 3*time.Second))
+		return netdial.WithTimeout(ctx, min(c.inv.Timeout/3, 3*time.Second))
 	}
 	return c.inv.RequestContext(ctx)
 }

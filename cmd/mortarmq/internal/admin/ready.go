@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 const (
@@ -67,7 +68,7 @@ func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error
 		if notReady == nil || exit.HasCode(notReady) {
 			return notReady
 		}
-		ctx, cancel := context.WithTimeout(waiting, probeTimeout)
+		ctx, cancel := netdial.WithTimeout(waiting, probeTimeout)
 		defer cancel()
 		r, err := web.get(ctx, web.scheme+"://"+hosts[0]+"/healthz")
 		if !showsOutage(r, err) {
@@ -129,7 +130,7 @@ func (c Client) await(ctx context.Context, limit time.Duration, check func(conte
 
 // probeAll returns why a node is not ready, or nil. An error with an exit code will not go away.
 func probeAll(ctx context.Context, web *transport, hosts []string) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := netdial.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup

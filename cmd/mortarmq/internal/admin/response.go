@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -61,6 +63,11 @@ func (t *transport) get(ctx context.Context, target string) (response, error) {
 
 // send is get for any method. content is JSON, or nil.
 func (t *transport) send(ctx context.Context, method, target string, content []byte) (r response, err error) {
+	var isLookingUp atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		DNSStart: func(httptrace.DNSStartInfo) { isLookingUp.Store(true) },
+		DNSDone:  func(result httptrace.DNSDoneInfo) { isLookingUp.Store(result.Err != nil) },
+	})
 	req, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(content))
 	if err != nil {
 		return r, exit.Usagef("--admin: %w", err)
@@ -74,6 +81,9 @@ func (t *transport) send(ctx context.Context, method, target string, content []b
 		return r, invocation.ErrInterrupted
 	case exit.HasCode(err):
 		return r, err
+	case err != nil && isLookingUp.Load():
+		return r, fmt.Errorf("%w: the lookup of %s has failed; check that name, and this host's name servers",
+			err, req.URL.Hostname())
 	case err != nil && invocation.TLSAdvice(err) != "":
 		return r, fmt.Errorf("%w: %s", err, invocation.TLSAdvice(err))
 	case err != nil && strings.Contains(err.Error(), "malformed HTTP"):

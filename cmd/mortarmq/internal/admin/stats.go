@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // An election takes about a second. If no listed node is the leader, the request is retried after electionPause. The
@@ -113,7 +114,7 @@ func (c Client) askLeader(ctx context.Context, query url.Values) (*Report, error
 	began := time.Now()
 	var why error // the most informative error: a follower's refusal rather than a timeout
 	for round := electionRound; ; round *= 2 {
-		one, cancel := context.WithTimeout(all, round)
+		one, cancel := netdial.WithTimeout(all, round)
 		s, err := c.leaderStats(one, query)
 		late := one.Err() != nil
 		cancel()

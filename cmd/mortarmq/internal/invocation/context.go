@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 // contextChoice is the saved context that an invocation uses.
@@ -99,7 +100,7 @@ func exists(path string, err error) bool {
 
 // dialTCP opens the client's connections. Brokers refer clients to other nodes, and a context's token must not follow
 // such a referral to an address for which the user has not saved it.
-func (inv *Invocation) dialTCP(ctx context.Context, network, addr string) (net.Conn, error) {
+func (inv *Invocation) dialTCP(ctx context.Context, _, addr string) (net.Conn, error) {
 	namesAddr := func(c contexts.Context) bool { return c.NamesServers(addr) }
 	if c := inv.context.tokenFrom; c != nil && !slices.ContainsFunc(inv.context.sharingToken, namesAddr) {
 		err := fmt.Errorf("context %q does not name %q, so its token is not sent there; "+
@@ -110,7 +111,7 @@ func (inv *Invocation) dialTCP(ctx context.Context, network, addr string) (net.C
 		}
 		return nil, err
 	}
-	return new(net.Dialer).DialContext(ctx, network, addr)
+	return netdial.Dialer{}.Dial(ctx, addr)
 }
 
 // LoadContexts reads the saved contexts.

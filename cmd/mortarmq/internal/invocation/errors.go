@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"strings"
 
@@ -41,9 +42,15 @@ func (inv *Invocation) BrokerError(err error) error {
 		return exit.With(exit.Usage, err)
 	case errors.As(err, new(*client.ShareError)): // --server is not at fault
 		return exit.Unreachablef("%w; check that replica group with 'mortarctl status'", err)
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+	case errors.As(err, new(*net.DNSError)) && errors.Is(err, context.DeadlineExceeded):
+		return exit.Unreachablef("%w; check this host's name servers, or raise --timeout", err)
+	case errors.As(err, new(*net.DNSError)):
+		return exit.Unreachablef("%w; check the name in --server or %s, and this host's name servers", err, EnvServer)
+	case errors.Is(err, context.DeadlineExceeded):
 		return exit.Unreachablef("%w: no response from %s within %v; check --server, or raise --timeout",
 			err, inv.Server, inv.Timeout)
+	case errors.Is(err, os.ErrDeadlineExceeded): // the client's own timeout, which the error states
+		return exit.Unreachablef("%w: the broker is down or overloaded; check --server", err)
 	case TLSAdvice(err) != "":
 		return exit.Unreachablef("%w: %s", err, TLSAdvice(err))
 	default:

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
 const (
@@ -95,7 +96,9 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		Logger: zap.NewNop(),
 		DialOptions: append(c.credentialOptions(),
 			grpc.WithChainUnaryInterceptor(s.noteFailure),
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: requestTimeout}),
+			grpc.WithConnectParams(grpc.ConnectParams{
+				Backoff: reconnect, MinConnectTimeout: netdial.LookupTimeout + requestTimeout,
+			}),
 		),
 	})
 	if err != nil {

@@ -1,4 +1,4 @@
-package peer
+package netdial
 
 import (
 	"context"
@@ -49,20 +49,20 @@ func TestDial_TriesEveryAddressOfAName(t *testing.T) {
 		t.Skipf("somebody else has the port: %v", err)
 	}
 	defer l.Close()
-	d := dialer{perAddressTimeout: time.Second, lookup: func(_ context.Context, host string) ([]net.IPAddr, error) {
+	d := Dialer{PerAddressTimeout: time.Second, Lookup: func(_ context.Context, host string) ([]net.IPAddr, error) {
 		if host != "node" {
 			t.Errorf("looked up %q", host)
 		}
 		return []net.IPAddr{{IP: dead.AsSlice()}, {IP: net.IPv4(127, 0, 0, 3)}}, nil
 	}}
 	addr := net.JoinHostPort("node", strconv.Itoa(int(port)))
-	conn, err := d.dial(t.Context(), addr)
+	conn, err := d.Dial(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = conn.Close()
 	_ = l.Close()
-	if _, err := d.dial(t.Context(), addr); err == nil || !strings.Contains(err.Error(), "127.0.0.2") || !strings.Contains(err.Error(), "127.0.0.3") {
+	if _, err := d.Dial(t.Context(), addr); err == nil || !strings.Contains(err.Error(), "127.0.0.2") || !strings.Contains(err.Error(), "127.0.0.3") {
 		t.Errorf("both are dead: %v", err)
 	}
 }
