@@ -207,7 +207,7 @@ var (
 )
 
 func (p *parser) user(v value) *User {
-	u, hasLogin := &User{Groups: everything}, false
+	u, hasLogin, hasGroups := new(User), false, false
 	p.object(v, "a user", userKeys, []string{"name"}, func(key string, v value) {
 		hasLogin = hasLogin || slices.Contains(loginKeys, key)
 		what := `"` + key + `"`
@@ -234,7 +234,7 @@ func (p *parser) user(v value) *User {
 		case "consume":
 			u.Consume = p.patterns(v, what, true)
 		case "groups":
-			u.Groups = p.patterns(v, what, false)
+			u.Groups, hasGroups = p.patterns(v, what, false), true
 		case "admin":
 			u.Admin = p.patterns(v, what, true)
 		case "publish_bytes_per_second":
@@ -245,6 +245,9 @@ func (p *parser) user(v value) *User {
 	})
 	if !hasLogin && v.raw[0] == '{' {
 		p.problem(v.at, `a user has no "token_digests", "oidc", "certificates" or "scram": add a way to log in`)
+	}
+	if !hasGroups {
+		u.setDefaultGroups()
 	}
 	return u
 }

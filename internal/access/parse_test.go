@@ -28,7 +28,7 @@ func TestLoad_ReadsTheFileAsEditorsSaveIt(t *testing.T) {
 	text := file(entry("zoë", `"description": "x", "publish": ["café.*"], "consume": ["$dlq.*"], "admin": [], "publish_bytes_per_second": 1e6`),
 		entry("b", `"groups": []`))
 	want := &Rules{Users: []*User{
-		{Name: "zoë", TokenDigests: []Digest{sha256.Sum256([]byte("zoë"))}, Publish: Patterns{"café.*"}, Consume: Patterns{"$dlq.*"}, Groups: everything, PublishRate: 1e6},
+		{Name: "zoë", TokenDigests: []Digest{sha256.Sum256([]byte("zoë"))}, Publish: Patterns{"café.*"}, Consume: Patterns{"$dlq.*"}, Groups: Patterns{"zoë*"}, ownGroupsOnly: true, PublishRate: 1e6},
 		{Name: "b", TokenDigests: []Digest{sha256.Sum256([]byte("b"))}},
 	}}
 	var wide []byte

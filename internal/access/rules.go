@@ -34,8 +34,10 @@ type User struct {
 	Monitor bool
 	// Publish, Consume and Admin match topic names. None implies another.
 	Publish, Consume, Admin Patterns
-	// Groups matches the consumer and producer groups that the user may join. It is "*" if the file leaves it out.
-	Groups Patterns
+	// Groups matches the consumer and producer groups that the user may join. If the file leaves it out, it is
+	// "*" for a user with Admin or Consume on "*". Any other user then gets its name and "*", and ownGroupsOnly.
+	Groups        Patterns
+	ownGroupsOnly bool
 	// PublishRate and ConsumeRate are quotas in bytes per second; 0 means none.
 	PublishRate, ConsumeRate int64
 }
@@ -85,7 +87,7 @@ func (u *User) allows(n Need, own bool) bool {
 	case Join:
 		return u.joins(n, own)
 	case UseGroup:
-		return len(u.Consume) > 0 && u.Groups.Match(n.Group)
+		return len(u.Consume) > 0 && u.usesGroup(n)
 	case DescribeGroup:
 		return u.joins(n, own) || u.Admin.Match(n.Topic) || (tracksRedrive(n) && u.Consume.Match(n.Topic))
 	case ReadGroup:
@@ -99,22 +101,25 @@ func (u *User) allows(n Need, own bool) bool {
 	case ManageCluster:
 		return u.Admin.all()
 	case Transact:
-		return u.Publish.Match(n.Topic) && u.Groups.Match(n.Group)
+		return u.Publish.Match(n.Topic) && u.usesGroup(n)
 	case UseTransactionalID:
-		return len(u.Publish) > 0 && u.Groups.Match(n.Group)
+		return len(u.Publish) > 0 && u.usesGroup(n)
 	}
 	return false
 }
 
 func (u *User) joins(n Need, own bool) bool {
-	return u.Consume.Match(n.Topic) && (u.Groups.Match(n.Group) || own)
+	return u.Consume.Match(n.Topic) && (u.usesGroup(n) || own)
 }
+
+// groupsGrant begins the text of lacks if a pattern in Groups is missing.
+const groupsGrant = `a "groups" pattern for `
 
 // lacks names the grant that the user would need for n, which it does not allow. topic is how to refer to n.Topic.
 func (u *User) lacks(n Need, topic string) string {
-	group := fmt.Sprintf(`a "groups" pattern for group %.64q`, n.Group)
+	group := groupsGrant + fmt.Sprintf("group %.64q", n.Group)
 	if n.Group == "" { // the request covers every group
-		group = `a "groups" pattern for all groups ("*")`
+		group = groupsGrant + `all groups ("*")`
 	}
 	switch n.Action {
 	case Describe:
@@ -136,7 +141,7 @@ func (u *User) lacks(n Need, topic string) string {
 		return `a "consume" grant`
 	case UseTransactionalID:
 		if len(u.Publish) > 0 {
-			return fmt.Sprintf(`a "groups" pattern for transactional id %.64q`, n.Group)
+			return groupsGrant + fmt.Sprintf("transactional id %.64q", n.Group)
 		}
 		return `a "publish" grant`
 	case ManageGroup, ManageTopic:

@@ -2,6 +2,7 @@ package access
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -99,7 +100,11 @@ func (s *Session) deny(op string, n Need, topic string) error {
 	s.c.denied.Add(1)
 	p := s.principal()
 	s.logDenied(p, op, n)
-	return denial(fmt.Sprintf("user %q needs %s in the broker's auth_file", s.name, p.lacks(n, topic)))
+	grant, advice := p.lacks(n, topic), ""
+	if strings.HasPrefix(grant, groupsGrant) {
+		advice = p.groupsAdvice(n.Group)
+	}
+	return denial(fmt.Sprintf("user %q needs %s in the broker's auth_file%s", s.name, grant, advice))
 }
 
 type denial string

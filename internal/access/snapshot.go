@@ -64,8 +64,9 @@ func (rules *snapshot) add(p *principal) {
 	}
 }
 
-// RulesDigest is equal on nodes that admit the same clients with the same rights. It ignores descriptions, where an
-// issuer's keys come from, and any order but that of OIDC rules. It depends on secrets, so do not publish it.
+// RulesDigest is equal on nodes that admit the same clients with the same rights, apart from DefaultGroupsDigest. It
+// ignores descriptions, where an issuer's keys come from, and any order but that of OIDC rules. It depends on secrets,
+// so do not publish it.
 func (c *Controller) RulesDigest() Digest { return c.current.Load().digest }
 
 // canonicalDigest hashes a canonical form of the rules. Nodes of different versions compare the result, so a new key
@@ -82,7 +83,11 @@ func (c *Controller) canonicalDigest(rules *snapshot) Digest {
 	}
 	set := func(p Patterns) []string { return slices.Compact(slices.Sorted(slices.Values(p))) }
 	for name, p := range rules.byName {
-		note("user", name, set(p.Publish), set(p.Consume), set(p.Admin), set(p.Groups), p.Monitor,
+		groups := p.Groups
+		if p.ownGroupsOnly { // as older nodes read the same entry; DefaultGroupsDigest tells the two apart
+			groups = everything
+		}
+		note("user", name, set(p.Publish), set(p.Consume), set(p.Admin), set(groups), p.Monitor,
 			p.PublishRate, p.ConsumeRate)
 	}
 	for _, trusted := range rules.issuers {

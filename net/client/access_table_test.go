@@ -16,8 +16,9 @@ import (
 var tableUsers = map[string]string{
 	"nothing":    `"admin": []`,
 	"elsewhere":  `"publish": ["payroll", "*.billing"], "consume": ["payroll", "*.billing"], "admin": ["payroll", "*.billing"]`,
-	"publisher":  `"publish": ["orders.*"]`,
-	"consumer":   `"consume": ["orders.*"]`,
+	"publisher":  `"publish": ["orders.*"], "groups": ["*"]`,
+	"consumer":   `"consume": ["orders.*"], "groups": ["*"]`,
+	"newcomer":   `"publish": ["orders.*"], "consume": ["orders.*"]`,
 	"member":     `"publish": ["orders.*"], "consume": ["orders.*"], "groups": ["bill*"]`,
 	"outsider":   `"publish": ["orders.*"], "consume": ["orders.*"], "groups": ["shipping"]`,
 	"admin":      `"admin": ["orders.*"]`,
@@ -30,9 +31,9 @@ var tableUsers = map[string]string{
 // Who may do what on the topic orders.eu and its group billing. The users root and static may do everything.
 const (
 	anybody     = "nothing elsewhere letters " + anyGrant
-	anyGrant    = "publisher consumer member outsider " + admins
-	publishers  = "publisher member outsider almostRoot"
-	readers     = "consumer member outsider almostRoot"
+	anyGrant    = "publisher consumer member outsider newcomer " + admins
+	publishers  = "publisher member outsider newcomer almostRoot"
+	readers     = "consumer member outsider newcomer almostRoot"
 	members     = "consumer member almostRoot"
 	transactors = "publisher member almostRoot"
 	admins      = "admin operator almostRoot"
@@ -112,7 +113,7 @@ var operations = []struct {
 	{"find", wire(&protocol.Query{TopicID: ordersID, Term: []byte("k")}), readers},
 	{"find dead letters", wire(&protocol.Query{TopicID: lettersID, Term: []byte("k")}), "letters almostRoot"},
 	{"trace in one group", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1, Group: []byte("billing")}), members + " " + admins},
-	{"trace in all groups", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1}), "consumer " + admins},
+	{"trace in all groups", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1}), readers + " " + admins},
 
 	{"prepare a transaction", wire(&protocol.TxPrepare{TopicID: ordersID, Group: []byte("billing"), Batch: oneMessage(batch.None),
 		Schedule: protocol.TxSchedule{CheckAfterMs: 1000, CheckIntervalMs: 1000, MaxChecks: 1, TimeoutMs: 60_000}}), transactors},
@@ -199,6 +200,9 @@ func TestAccess_EveryOperationWithEveryGrantOnEveryTransport(t *testing.T) {
 				p := r.login(transport, user)
 				for _, o := range operations {
 					allowed := slices.Contains(strings.Fields(o.allowed+" root static"), user)
+					if allowed && protocol.Op(o.frame[protocol.LengthSize]) == protocol.OpTrace { // its result is read
+						r.replyWith(new(protocol.TraceResult).AppendOK(nil))
+					}
 					code, reached := r.ask(p, o.frame)
 					switch {
 					case allowed && (code != 0 || len(reached) != 1 || altered(o.frame, reached[0])):

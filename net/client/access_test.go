@@ -88,7 +88,8 @@ func FuzzRequirementOf(f *testing.F) {
 
 func TestAccess_AReloadEndsOnlyWhatItWithdraws(t *testing.T) {
 	t.Parallel()
-	const both = `"publish": ["orders.*"], "consume": ["orders.*"]`
+	const topics = `"publish": ["orders.*"], "consume": ["orders.*"]`
+	const both = topics + `, "groups": ["billing"]`
 	r := newAccessRig(t, map[string]string{"revoked": both, "reduced": both, "regrouped": both, "kept": both}, false)
 	open := func(user string, frame []byte) *peer {
 		p := r.login(transportTCP, user)
@@ -99,7 +100,7 @@ func TestAccess_AReloadEndsOnlyWhatItWithdraws(t *testing.T) {
 	idle, static, kept := r.login(transportWS, "revoked"), open("static", sub), open("kept", sub)
 	publisher, subscriber, reader := open("reduced", pubOrders), open("reduced", sub), open("reduced", fetchFrame(ordersID))
 	regrouped := open("regrouped", sub)
-	r.setUsers(map[string]string{"reduced": `"admin": []`, "regrouped": both + `, "groups": ["other"]`, "kept": both + `, "admin": ["x"]`})
+	r.setUsers(map[string]string{"reduced": `"admin": []`, "regrouped": topics, "kept": both + `, "admin": ["x"]`})
 
 	r.want(publisher, pubOrders, denied)
 	idle.expectErr(protocol.CodeAuthFailed, 0)

@@ -100,6 +100,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		}
 		r.Topic = t.Name
 	}
+	if op == protocol.OpTrace {
+		r.Need = c.narrowTrace(req, r.Need)
+	}
 	switch {
 	case g.session.Allowed(r.Need):
 		if !c.claimTemporaryGroup(req, op, r.Need) {

@@ -21,7 +21,7 @@ import (
 // grants has the users of the tests. A user's token is its name.
 var grants = map[string]string{
 	"root":     `"publish":["*"],"consume":["*"],"admin":["*"]`,
-	"producer": `"publish":["orders*"]`,
+	"producer": `"publish":["orders*"],"groups":["*"]`,
 	"consumer": `"consume":["orders*"],"groups":["billing"]`,
 	"outsider": `"consume":["orders*"],"groups":["other"]`,
 	"admin":    `"admin":["orders*"]`,

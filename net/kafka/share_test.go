@@ -112,8 +112,8 @@ func TestShareGroups_NeedGrantsOnTheirTopics(t *testing.T) {
 func TestShareGroups_KeepOutUsersOfOtherTopics(t *testing.T) {
 	b := startBroker(t, Options{Access: access.New(access.Options{
 		Logger: slog.New(slog.DiscardHandler), Rules: rules(map[string]string{
-			"owner":    `"consume":["orders"],"admin":["orders"]`,
-			"intruder": `"consume":["own"],"admin":["own"]`,
+			"owner":    `"consume":["orders"],"admin":["orders"],"groups":["*"]`,
+			"intruder": `"consume":["own"],"admin":["own"],"groups":["*"]`,
 		}),
 	})})
 	owner, intruder := b.dial().logIn("owner"), b.dial().logIn("intruder")

@@ -111,10 +111,10 @@ func TestAccess_AReloadStopsRunningConsumers(t *testing.T) {
 		wantLine(t, out, "first")
 		return s, out
 	}
-	revoked, _ := follow("revoked", "--group a")
-	member, _ := follow("reduced", "--group b")
+	revoked, _ := follow("revoked", "--group revoked")
+	member, _ := follow("reduced", "--group reduced")
 	reader, _ := follow("reduced", "--from earliest")
-	_, kept := follow("kept", "--group c")
+	_, kept := follow("kept", "--group kept")
 
 	f.write(t, map[string]string{"kept": `"consme": []`})
 	awaitLog(t, d, "event=access.reload_failed")
@@ -129,7 +129,7 @@ func TestAccess_AReloadStopsRunningConsumers(t *testing.T) {
 	}
 	run(t, d, 0, "", as("new", "pub orders.eu second")...)
 	wantLine(t, kept, "second")
-	wantOutput(t, run(t, d, 0, "", "auth", "check", string(f), "--topic", "x"), "new\t1\tx\t-\t*\t-\t0\t0\n")
+	wantOutput(t, run(t, d, 0, "", "auth", "check", string(f), "--topic", "x"), "new\t1\tx\t-\tnew*\t-\t0\t0\n")
 }
 
 func TestAccess_QuotasDelayMessagesButLoseNone(t *testing.T) {

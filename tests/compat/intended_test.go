@@ -19,7 +19,9 @@ type intendedBreak struct {
 	step string
 }
 
-var intendedBreaks = []intendedBreak{}
+var intendedBreaks = []intendedBreak{
+	{report: `^auth check.*: is ".*(shop|prometheus)\*`, step: "Give `groups` to each user"},
+}
 
 // compareInterface is compare for what programs use. It passes a break that has an upgrade step.
 func (release *version) compareInterface(t *testing.T, released, next surface, minFacts int) {

@@ -19,7 +19,8 @@ var users = map[string]grants{
 	"nothing":   {},
 	"elsewhere": {"publish": {"other"}, "consume": {"other"}, "admin": {"other"}},
 	"publisher": {"publish": {"secret*"}},
-	"consumer":  {"consume": {"secret*"}},
+	"consumer":  {"consume": {"secret*"}, "groups": {"*"}},
+	"newcomer":  {"consume": {"secret*"}},
 	"narrow":    {"consume": {"secret*"}, "groups": {"another"}},
 	"letters":   {"consume": {"$dlq.hidden"}},
 	"admin":     {"admin": {"secret*"}},
@@ -28,7 +29,7 @@ var users = map[string]grants{
 }
 
 const (
-	readers    = "consumer narrow monitor"
+	readers    = "consumer newcomer narrow monitor"
 	members    = "consumer monitor"
 	admins     = "admin operator"
 	describers = "publisher " + readers + " " + admins
@@ -60,7 +61,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"POST topics/{topic}/cancel", `{"partition":0,"sequence":2}`, admins},
 	{"GET topics/{topic}/messages", "", readers},
 	{"GET topics/{topic}/partitions/{partition}/messages", "", readers},
-	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace", "", members + " " + admins},
+	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace", "", readers + " " + admins},
 	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace?group={group}", "", members + " " + admins},
 	{"GET topics/{topic}/find?key=k", "", readers},
 	{"GET groups", "", everyone},
@@ -126,7 +127,7 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 			}
 			want := http.StatusForbidden
 			// This route names no topic. These users could see a group of this name on another one.
-			if op.route == "GET kafka-groups/{group}" && (user == "elsewhere" || user == "letters") {
+			if op.route == "GET kafka-groups/{group}" && user == "elsewhere" {
 				want = http.StatusNotFound
 			}
 			if user == "root" || slices.Contains(strings.Fields(op.allowed), user) {

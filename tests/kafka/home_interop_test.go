@@ -84,7 +84,8 @@ func (c *oneCluster) secure() {
 	}
 	users := fmt.Sprintf(`{"users": [
 		{"name": "admin", "token_digests": ["%x"], "publish": ["*"], "consume": ["*"], "admin": ["*"]},
-		{"name": "app", "token_digests": ["%x"], "publish": ["orders", "clicks", "plain"], "consume": ["orders", "clicks"]}
+		{"name": "app", "token_digests": ["%x"], "publish": ["orders", "clicks", "plain"], "consume": ["orders", "clicks"],
+		 "groups": ["*"]}
 	]}`, sha256.Sum256([]byte(adminToken)), sha256.Sum256([]byte(appToken)))
 	cert, key := c.ca.Issue("broker", s.Host)
 	config := site.Config{

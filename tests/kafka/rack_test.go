@@ -46,7 +46,7 @@ func startRackCluster(t *testing.T) *rackCluster {
 	authFile, ca := filepath.Join(t.TempDir(), "auth.json"), testca.New(t)
 	check(t, os.WriteFile(authFile, fmt.Appendf(nil, `{"users":[
 		{"name":"admin","token_digests":["%x"],"admin":["*"],"publish":["*"],"consume":["*"],"groups":["*"]},
-		{"name":"reader","token_digests":["%x"],"consume":["orders*",%q]}]}`,
+		{"name":"reader","token_digests":["%x"],"consume":["orders*",%q],"groups":["*"]}]}`,
 		sha256.Sum256([]byte("admin")), sha256.Sum256([]byte("reader")), shareTopic), 0o600))
 	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": authFile, "shards": 2}})
 	cert, key := ca.Issue("broker", f.Site.Host)

@@ -29,9 +29,10 @@ var users = map[string]grants{
 	"elsewhere": {"publish": {"other"}, "consume": {"other"}, "admin": {"other"}},
 	"publisher": {"publish": {"jobs"}},
 	"plain":     {"publish": {"jobs"}, "groups": {"another"}},
-	"consumer":  {"consume": {"jobs"}},
+	"consumer":  {"consume": {"jobs"}, "groups": {"*"}},
+	"newcomer":  {"consume": {"jobs"}},
 	"narrow":    {"consume": {"jobs"}, "groups": {"another"}},
-	"letters":   {"consume": {"$dlq.workers"}},
+	"letters":   {"consume": {"$dlq.workers"}, "groups": {"g"}},
 	"admin":     {"admin": {"jobs"}},
 }
 
@@ -58,7 +59,7 @@ func startWithUsers(t *testing.T) (b *broker, authFile string) {
 	return start(t, map[string]any{"auth_file": authFile}), authFile
 }
 
-const everyone = "nothing elsewhere publisher plain consumer narrow letters admin"
+const everyone = "nothing elsewhere publisher plain consumer newcomer narrow letters admin"
 
 // calls has every call with the users, besides root, that may make it, and the code that they get.
 var calls = []struct {
@@ -66,7 +67,7 @@ var calls = []struct {
 	code          pb.Code
 	call          func(*peer) *pb.Status
 }{
-	{"QueryRoute", "publisher plain consumer narrow admin", pb.Code_OK, (*peer).route},
+	{"QueryRoute", "publisher plain consumer newcomer narrow admin", pb.Code_OK, (*peer).route},
 	{"QueryRoute of dead letters", "letters", pb.Code_OK, func(p *peer) *pb.Status {
 		return p.on("%DLQ%workers", "g").route()
 	}},

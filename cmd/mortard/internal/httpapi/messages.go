@@ -175,7 +175,7 @@ type traceInput struct {
 	TopicPath
 	Partition uint16 `path:"partition" maximum:"65534"`
 	Sequence  uint64 `path:"sequence" minimum:"1"`
-	Group     string `query:"group" maxLength:"255" doc:"Only this consumer group. Default: all groups, which needs a grant for all of them"`
+	Group     string `query:"group" maxLength:"255" doc:"Only this consumer group. Default: all that the user may see"`
 }
 
 type messageTrace struct {

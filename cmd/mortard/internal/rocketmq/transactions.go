@@ -13,7 +13,7 @@ import (
 )
 
 // producerGroup names the producer group of a topic's transactions. The protocol has none.
-func producerGroup(topic string) string { return "rocketmq." + topic }
+func producerGroup(topic string) string { return access.RocketMQProducerPrefix + topic }
 
 func transactionNeed(topic string) access.Need {
 	return access.Need{Action: access.Transact, Topic: topic, Group: producerGroup(topic)}

@@ -38,7 +38,7 @@ type authUser struct {
 	TokenDigests []string `json:"token_digests"`
 	Publish      []string `json:"publish,omitempty"`
 	Consume      []string `json:"consume,omitempty"`
-	// Groups is never left out, because that would allow every group.
+	// Groups is never left out, because that would allow groups that no ACL names.
 	Groups []string `json:"groups"`
 	Admin  []string `json:"admin,omitempty"`
 }

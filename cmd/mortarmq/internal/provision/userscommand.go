@@ -48,18 +48,22 @@ func usersAdd(inv *invocation.Invocation) *cobra.Command {
 		Long: `Add a user to an auth file, which is created if it is missing, and print the user's token. The file gets
 only a digest, so the token cannot be shown again. Separate patterns with commas; * matches any text.
 
+Without --groups, the user's consumer groups and producer groups must start with its name. A user with
+--admin '*' or --consume '*' may use any.
+
 ` + editHelp + `
 
 Columns: token.`,
 		Example: `  mortarmq users add shop --file users.json --publish 'orders.*' > shop.token
-  mortarmq users add billing --file users.json --consume 'orders.*' --groups billing`,
+  mortarmq users add billing --file users.json --consume 'orders.*'
+  mortarmq users add mail --file users.json --consume 'orders.*' --groups receipts,reminders`,
 		Args: cli.Names(1),
 	}
 	var u user
 	path, f := fileFlag(c), c.Flags()
 	f.StringSliceVar(&u.Publish, "publish", nil, "allow publishing to the topics that match these `patterns`")
 	f.StringSliceVar(&u.Consume, "consume", nil, "allow reading the topics that match these `patterns`")
-	f.StringSliceVar(&u.Groups, "groups", nil, "allow only the groups that match these `patterns` (default: any)")
+	f.StringSliceVar(&u.Groups, "groups", nil, "allow the groups that match these `patterns` (default: NAME*)")
 	f.StringSliceVar(&u.Admin, "admin", nil, "allow managing the topics that match these `patterns`")
 	f.BoolVar(&u.Monitor, "monitor", false, "allow reading metrics and statistics")
 	f.StringVar(&u.Description, "description", "", "a `text` for those who read the file")
