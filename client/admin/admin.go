@@ -4,7 +4,7 @@
 //	adm := admin.New(c)
 //	_, err := adm.CreateTopic(ctx, "orders", 12, admin.TopicSettings{Retention: new(7 * 24 * time.Hour)})
 //	err = adm.UpdateGroup(ctx, "orders", "billing", admin.GroupSettings{MaxAttempts: new(10)})
-//	result, err := adm.Redrive(ctx, "billing", admin.RedriveOptions{OnlyThisGroup: true})
+//	result, err := adm.Redrive(ctx, "billing", admin.RedriveOptions{})
 //
 // In [TopicSettings] and [GroupSettings], a nil or zero field is not set. A pointer to zero is set: Index: new(false)
 // turns the index off. The broker checks the values.

@@ -96,7 +96,6 @@ func ExampleClient_Redrive() {
 	defer stop()
 
 	result, err := admin.New(c).Redrive(ctx, "billing", admin.RedriveOptions{
-		OnlyThisGroup: true,
 		Filter: admin.Filter{
 			Since: time.Now().Add(-time.Hour),
 			Match: func(letter admin.DeadLetter) bool { return strings.Contains(letter.Error, "database") },

@@ -9,15 +9,17 @@ import (
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 )
 
-// RedriveOptions are the options of Redrive. The zero value redrives everything to all groups.
+// RedriveOptions are the options of Redrive. The zero value redrives everything to the group that failed it.
 type RedriveOptions struct {
 	// Filter selects the dead letters. Dead letters of undecided transactions are left out, because the work that they
 	// belong to may have been rolled back. To include them, select them with Filter.Sequence or Filter.Reason.
 	Filter Filter
 	// Limit, if not 0, is the most dead letters to redrive.
 	Limit uint64
-	// OnlyThisGroup makes the topic's other consumer groups skip the messages, except those of undecided transactions.
-	// Kafka consumers and readers still see them. It needs feature level 3.
+	// AllGroups also gives the messages to every other consumer of their topics, which has usually had them already.
+	// Dead letters of a compacted topic then fail, because they would replace the newer values of their keys.
+	AllGroups bool
+	// OnlyThisGroup states the default, and cannot be combined with AllGroups.
 	OnlyThisGroup bool
 	// DryRun counts what would happen, and changes nothing.
 	DryRun bool
@@ -40,9 +42,11 @@ type RedriveResult struct {
 }
 
 // Redrive republishes a consumer group's dead letters to their original topics and partitions, as new messages with
-// client.Message.Redriven set. If a message's key maps to another partition since partitions were added, the message
-// goes to that partition. That needs the consume grant on the topic, and OnWarning is called if the right partition is
-// uncertain. The dead letters stay in their topic, marked as redriven.
+// client.Message.Redriven set. Only that group gets them, but all groups get the message of an undecided transaction.
+// The dead letters stay in their topic, marked as redriven.
+//
+// If a message's key maps to another partition since partitions were added, the message goes to that partition. That
+// needs the consume grant on the topic, and OnWarning is called if the right partition is uncertain.
 //
 // The broker records the progress, so a call that was interrupted can be repeated. If the program is killed, that may
 // duplicate up to 256 messages. None are lost. Run one redrive per group at a time.
@@ -62,6 +66,9 @@ func (a *Client) Redrive(ctx context.Context, group string, opts RedriveOptions)
 }
 
 func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions) (r dlq.Result, err error) {
+	if opts.AllGroups && opts.OnlyThisGroup {
+		return r, errors.New("AllGroups contradicts OnlyThisGroup: set at most one")
+	}
 	f := &opts.Filter
 	conditions, err := f.toDLQFilter()
 	if err != nil {
@@ -75,15 +82,12 @@ func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions
 		return r, err
 	}
 	run := dlq.Redrive{
-		Topic: client.DeadLetterTopic(group), Limit: opts.Limit, Timeout: deadLetterTimeout,
+		Topic: client.DeadLetterTopic(group), Limit: opts.Limit, AllGroups: opts.AllGroups, Timeout: deadLetterTimeout,
 		Warnings: dlq.NewWarnings(group, opts.OnWarning),
 		Match:    func(l *dlq.Letter) bool { return conditions.MatchRedrive(l) && f.passesCustomMatch(l) },
 	}
 	if f.Sequence != 0 {
 		run.Limit = 1
-	}
-	if opts.OnlyThisGroup {
-		run.OnlyGroup = group
 	}
 	if opts.DryRun {
 		r, err = run.Preview(ctx, stores.List, f.Sequence)

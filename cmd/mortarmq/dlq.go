@@ -69,8 +69,8 @@ type letterFilter struct {
 	dlq.Filter
 	key, reason, since, until string // as given
 	replicaGroup              string
-	// onlyGroup is the only group that gets the messages of a redrive, or "" for all.
-	onlyGroup string
+	// allGroups is dlq.Redrive.AllGroups.
+	allGroups bool
 	// unique requires Sequence to name a single dead letter, although each replica group numbers its own.
 	unique bool
 

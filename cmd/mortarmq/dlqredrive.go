@@ -25,23 +25,23 @@ type redriveRow struct {
 
 func dlqRedrive(inv *invocation.Invocation) *cobra.Command {
 	f := letterFilter{unique: true}
-	var dryRun, onlyThisGroup bool
+	var dryRun bool
 	var limit uint64
 	c := &cobra.Command{
 		Use:   "redrive GROUP",
-		Short: "Republish dead letters to their original topics",
+		Short: "Give dead letters back to the group that failed them",
 		Long: `Republish a group's dead letters to their original topic and partition, with the original key,
-value and properties. Every group of that topic receives them as new messages, marked as redriven.
-The dead letters stay in the dead-letter topic. Undecided transactions are left out unless --sequence
-or --reason undecided asks for them.
+value and properties. Only GROUP receives them, as new messages that are marked as redriven. The dead
+letters stay in the dead-letter topic.
 
-With --only-this-group the other groups skip the new messages, except those of undecided transactions.
-Kafka consumers and readers without a group still see them, with the header mortarmq-only-group.
-On an upgraded broker it requires 'cluster finalize'.
+With --all-groups every consumer of the topic gets the messages again, and the command names the other
+groups that you may see. That is refused on a compacted topic, where it would replace newer values.
+
+Undecided transactions are left out unless --sequence or --reason undecided asks for them. No group has
+had those messages, so all groups get them.
 
 Dead letters are republished oldest first. The command warns, also with --dry-run, if the filters let
-one overtake another of its key, if GROUP is ordered, or if its tags exclude a message. It names the other
-groups that get the messages again, except Kafka's consumer groups and those that your grants hide.
+one overtake another of its key, if GROUP is ordered, or if its tags exclude a message.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
@@ -52,14 +52,16 @@ and the exit code is 3.
 Columns: redriven, left (filtered out or over the limit), failed (for example, the topic was deleted
 or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
 		Example: `  mortarmq dlq redrive billing --dry-run
-  mortarmq dlq redrive billing --only-this-group
+  mortarmq dlq redrive billing
   mortarmq dlq redrive billing --reason expired --since 24h --limit 100`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f.flags(c.Flags())
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "list what would be redriven without changing anything")
-	c.Flags().BoolVar(&onlyThisGroup, "only-this-group", false, "deliver the messages to GROUP alone")
+	c.Flags().BoolVar(&f.allGroups, "all-groups", false, "also repeat the messages for every other consumer")
+	c.Flags().Bool("only-this-group", false, "deliver the messages to GROUP alone, as by default")
+	c.MarkFlagsMutuallyExclusive("all-groups", "only-this-group")
 	c.Flags().Uint64VarP(&limit, "limit", "n", 0, "redrive at most this many messages (default: all)")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if err := f.parse(inv, c.Flags()); err != nil {
@@ -67,9 +69,6 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 		}
 		if f.Sequence != 0 {
 			limit = 1
-		}
-		if onlyThisGroup {
-			f.onlyGroup = args[0]
 		}
 		if dryRun {
 			return listRedrive(ctx, inv, args[0], &f, limit)
@@ -95,7 +94,7 @@ func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, 
 	var why error // of the first dead letter that cannot be redriven
 	err := eachLetter(ctx, inv, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
 		if c != origins.Client {
-			origins = dlq.Origins{Client: c, OnlyGroup: f.onlyGroup}
+			origins = dlq.Origins{Client: c, AllGroups: f.allGroups}
 		}
 		if l.Redriven {
 			return nil
@@ -144,7 +143,7 @@ func redrive(ctx context.Context, inv *invocation.Invocation, group string, f *l
 	}
 	r := dlq.Redrive{
 		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: inv.Timeout, PublishTimeout: publishTimeout,
-		OnlyGroup: f.onlyGroup, Warnings: redriveWarnings(inv, group),
+		AllGroups: f.allGroups, Warnings: redriveWarnings(inv, group),
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
 			if last, open, err = openLetters(ctx, inv, group, topic); err == nil && f.replicaGroup != "" {
 				err = errNoReplicaGroups

@@ -51,10 +51,13 @@ func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 	_, err := r.adm.CreateGroup(r.ctx, "t", "other", client.StartLatest, admin.GroupSettings{})
 	r.ok(err)
 	r.wantRedrive("g", admin.RedriveOptions{DryRun: true, Limit: 2}, admin.RedriveResult{Redriven: 2, Left: 1})
-	r.wantRedrive("g", admin.RedriveOptions{OnlyThisGroup: true, Filter: admin.Filter{Key: []byte("k2")}},
+	r.wantRedrive("g", admin.RedriveOptions{Filter: admin.Filter{Key: []byte("k2")}},
 		admin.RedriveResult{Redriven: 1, Left: 2})
 	r.wantKeys("g", admin.Filter{NotRedriven: true}, "k0k1")
-	r.wantRedrive("g", admin.RedriveOptions{Filter: admin.Filter{Sequence: 1}},
+	if _, err := r.adm.Redrive(r.ctx, "g", admin.RedriveOptions{AllGroups: true, OnlyThisGroup: true}); err == nil {
+		t.Error("contradicting options were accepted")
+	}
+	r.wantRedrive("g", admin.RedriveOptions{AllGroups: true, Filter: admin.Filter{Sequence: 1}},
 		admin.RedriveResult{Redriven: 1, Left: 1})
 	for group, want := range map[string][]string{"g": {"k2", "k0"}, "other": {"k0"}} {
 		k := r.join("t", group)

@@ -108,7 +108,7 @@ func TestRunning_AHungJobIsFoundAndGivenUp(t *testing.T) {
 	succeed(t, d, "groups dead-letter w --topic t --partition 0 --sequence 1 --force")
 	wantLines(t, succeed(t, d, "dlq show w 1"), "reason\trejected", "by_operator\ttrue")
 	wantCount(t, succeed(t, d, "dlq list w --json"), `"by_operator":true`, 1)
-	succeed(t, d, "dlq redrive w")
+	succeed(t, d, "dlq redrive w --all-groups")
 	wantCount(t, succeed(t, d, "sub t --exit-empty --json"), "given-up", 0)
 }
 

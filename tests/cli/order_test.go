@@ -116,10 +116,28 @@ func TestCommands_MisspelledAndEmptyValuesChangeNothing(t *testing.T) {
 func TestDLQ_ARedriveNamesTheOtherGroupsThatGetItsMessages(t *testing.T) {
 	t.Parallel()
 	d := startDeadLetters(t, "a:bad\nb:bad\nc:bad\n")
-	wantWarning(t, d, "", "dlq redrive w --dry-run")
+	wantWarning(t, d, "", "dlq redrive w --all-groups --dry-run")
 	run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty")
-	wantWarning(t, d, `: "audit";`, "dlq redrive w --dry-run")
-	wantWarning(t, d, "", "dlq redrive w --only-this-group --limit 1")
-	wantWarning(t, d, `: "audit";`, "dlq redrive w")
+	wantWarning(t, d, `: "audit"`, "dlq redrive w --all-groups --dry-run")
+	wantError(t, d, 2, "all-groups", "dlq", "redrive", "w", "--all-groups", "--only-this-group")
+	wantWarning(t, d, "", "dlq redrive w --limit 1")
+	wantWarning(t, d, `: "audit"`, "dlq redrive w --all-groups")
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), "bad\nbad\n")
+}
+
+func TestDLQ_ARedriveToAllGroupsIsRefusedOnACompactedTopic(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	succeed(t, d, "topics create t --partitions 1 --compact")
+	succeed(t, d, "groups create w --topic t --max-attempts 1")
+	succeed(t, d, "pub t old --key apple")
+	succeed(t, d, "sub t --group w --exit-empty --exec false")
+	waitDLQ(t, d, "t", "w", 1)
+	wantWarning(t, d, "is compacted", "dlq redrive w --all-groups --dry-run")
+	row, said := runBoth(t, d, 4, "", "dlq", "redrive", "w", "--all-groups")
+	if row != "0\t0\t1\n" || !strings.Contains(said, "is compacted") {
+		t.Errorf("it prints %q and says %q", row, said)
+	}
+	wantOutput(t, succeed(t, d, "dlq redrive w"), "1\t0\t0\n")
+	wantOutput(t, succeed(t, d, "sub t --group w --exit-empty"), "old\n")
 }

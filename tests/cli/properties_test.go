@@ -26,7 +26,7 @@ func TestProperties_SurviveRetryExportImportAndRedrive(t *testing.T) {
 	waitDLQ(t, d, "t", "w", 1)
 	wantLines(t, run(t, d, 0, "", "dlq", "show", "w", "1"), "tag\t\"paid\"", "header\t\"null\"=null")
 	run(t, d, 0, run(t, d, 0, "", "dlq", "export", "w"), "pub", "t", "--format", "json")
-	run(t, d, 0, "", "dlq", "redrive", "w")
+	run(t, d, 0, "", "dlq", "redrive", "w", "--all-groups")
 	run(t, d, 0, "", "pub", "t", strings.Repeat("v", 500), "--header", "k=a=b,c", "--header", "k=", "--tag", "T", "--id", "I", "--compression", "zstd")
 	for _, args := range []string{"sub t --json --exit-empty", "sub t --json --exit-empty --group other"} {
 		out := run(t, d, 0, "", strings.Fields(args)...)

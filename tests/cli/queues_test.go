@@ -74,7 +74,7 @@ func TestDLQ_TheReasonIsKeptAndARedriveCanSpareOtherGroups(t *testing.T) {
 		t.Errorf("dlq show prints %q", shown)
 	}
 
-	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "w", "--only-this-group", "--sequence", "2"), "1\t1\t0\n")
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "w", "--sequence", "2"), "1\t1\t0\n")
 	awaitOutput(t, d, "audit\tt\t0\t", "groups", "list")
 	awaitOutput(t, d, "mortarmq.redrive\t$dlq.w\t0\t", "groups", "list")
 	awaitOutput(t, d, `, redriven, error: "command failed`, "trace", "t", "0", "3", "--group", "w")
@@ -90,11 +90,11 @@ func TestDLQ_TheReasonIsKeptAndARedriveCanSpareOtherGroups(t *testing.T) {
 	if !strings.Contains(shown, "mortarmq-only-group") || strings.Contains(shown, "\nheader") || strings.Contains(shown, "mortarmq-error") {
 		t.Errorf("dlq show prints %q", shown)
 	}
-	run(t, d, 0, "", "dlq", "redrive", "w", "--sequence", "3")
+	run(t, d, 0, "", "dlq", "redrive", "w", "--all-groups", "--sequence", "3")
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), "worse\n")
 
 	run(t, d, 0, "", "groups", "delete", "w", "--topic", "t")
-	row, complaint := runBoth(t, d, 4, "", "dlq", "redrive", "w", "--only-this-group")
+	row, complaint := runBoth(t, d, 4, "", "dlq", "redrive", "w")
 	if row != "0\t0\t1\n" || !strings.Contains(complaint, `has no group "w"`) {
 		t.Errorf("a redrive to a deleted group prints %q and says %q", row, complaint)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -286,6 +287,9 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 			st.command = "--json " + st.command
 		}
 		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
+		if cli == current && broker.level < feature.RedriveToGroup.Level { // such a broker has only that kind
+			st.command = strings.Replace(st.command, "dlq redrive", "dlq redrive --all-groups", 1)
+		}
 		r := d.cli(cli, placeholders.Replace(st.command))
 		if r.code != st.code {
 			release.reportBreak(t, fmt.Sprintf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr))

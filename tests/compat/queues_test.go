@@ -37,7 +37,7 @@ func TestQueues_NewFeaturesWaitForFinalizeAndOldToolsReadTheDeadLetters(t *testi
 			if shown := d.cli(current, "dlq show workers "+letter).output(t); strings.Contains(shown, "stock") {
 				t.Errorf("a reason was stored:\n%s", shown)
 			}
-			r := d.cli(current, "dlq redrive workers --only-this-group")
+			r := d.cli(current, "dlq redrive workers")
 			if r.code != 4 || !strings.Contains(r.stderr, "cluster finalize") {
 				t.Errorf("a redrive to one group: %+v", r)
 			}

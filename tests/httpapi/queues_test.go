@@ -54,7 +54,7 @@ func TestAPI_ANackHasADelayAndAReason(t *testing.T) {
 	c.eventually("GET dead-letters/g", "dead_letters.0.error="+text, "dead_letters.0.value=x")
 	c.ok("GET topics/$dlq.g/partitions/0/messages", "", "messages.0.dead_letter.value=x", "messages.0.dead_letter.error="+text)
 	c.ok("POST dead-letters/g/redrive?only_this_group=true&dry_run=true", "", "redriven=1")
-	c.ok("POST dead-letters/g/redrive?only_this_group=true", "", "redriven=1")
+	c.ok("POST dead-letters/g/redrive", "", "redriven=1")
 	c.eventually("GET topics/t/partitions/0/messages/1/trace?group=g", "groups.0.error="+text, "groups.0.redriven=true")
 	c.ok(receive, "", "messages.0.sequence=2", "messages.0.redriven=true")
 	c.ok("POST topics/t/messages", jobs(1))

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -23,4 +24,28 @@ func TestRedrive_WarnsIfADeadLetterOvertakesAnother(t *testing.T) {
 			t.Errorf("%s: got %s", query, r.body)
 		}
 	}
+}
+
+func TestRedrive_ReachesAllGroupsOnRequestUnlessTheTopicIsCompacted(t *testing.T) {
+	t.Parallel()
+	api := callerOf(t, start(t, map[string]any{}), "")
+	for topic, settings := range map[string]string{"plain": `{}`, "compacted": `{"compact":true}`} {
+		group := "topics/" + topic + "/groups/" + topic
+		api.ok("PUT topics/"+topic, `{"partitions":1,"settings":`+settings+`}`)
+		api.ok("PUT "+group, `{}`)
+		api.ok("POST topics/"+topic+"/messages", `{"messages":[{"key":"k","value":"v"}]}`)
+		received := api.eventually("POST "+group+"/receive?lease_ms=600000", "messages.#=1")
+		api.ok("POST "+group+"/nack?then=dead-letter", received.receipt())
+		api.eventually("GET dead-letters/"+topic, "open=1")
+	}
+	const redrive = "POST dead-letters/plain/redrive?all_groups"
+	api.refused(redrive+"&only_this_group", "", http.StatusUnprocessableEntity, "contradicts")
+	api.ok(redrive, "", "redriven=1")
+	api.ok("GET topics/plain/partitions/0/messages", "", "messages.#=2")
+
+	r := api.ok("POST dead-letters/compacted/redrive?all_groups", "", "redriven=0", "failed=1")
+	if !strings.Contains(r.get("error"), "is compacted") {
+		t.Errorf("got %s", r.body)
+	}
+	api.ok("POST dead-letters/compacted/redrive", "", "redriven=1")
 }

@@ -178,7 +178,7 @@ func TestDelay_ServedDelaysLeaveNoHeaders(t *testing.T) {
 	}
 	receive(0)
 	b.awaitOutput("rejected", "dlq", "list", shareGroup)
-	b.cli("dlq", "redrive", shareGroup)
+	b.cli("dlq", "redrive", shareGroup, "--all-groups")
 	receive(1)
 	reader, err := site.Dial(t, b.Addrs()).NewReader(b.ctx, shareTopic, client.ReaderOptions{})
 	check(t, err)

@@ -26,7 +26,7 @@ func TestJobs_AreRetriedRedrivenAndDelayedOverTLS(t *testing.T) {
 
 	const failForBob = `to=$(cat); echo "$to $MORTARMQ_ATTEMPT"; [ "$to" != bob ]`
 	c.expect("ada 1\nbob 1\nbob 2\n", "sub", "invites", "--group", "inviters", "--exit-empty", "--exec", failForBob)
-	c.run("", "dlq", "redrive", "inviters", "--only-this-group")
+	c.run("", "dlq", "redrive", "inviters")
 	c.run("", "pub", "invites", "carol", "--delay", "200ms")
 	c.expect("bob\ncarol\n", "sub", "invites", "--group", "inviters", "--count", "2")
 }

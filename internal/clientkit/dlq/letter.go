@@ -4,6 +4,7 @@ package dlq
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -41,6 +42,7 @@ type Letter struct {
 	ReplicaGroup string
 	Spread       bool
 
+	group          string // whose dead-letter topic holds it
 	firstPartition uint16 // of the source topic's share
 }
 
@@ -50,6 +52,7 @@ func (l *Letter) Partition() uint16 { return l.firstPartition + l.Envelope.Parti
 // Decode takes apart a message of a dead-letter topic.
 func Decode(topic string, m client.StoredMessage) (*Letter, error) {
 	l := &Letter{Sequence: m.Sequence, Incarnation: m.ProducerSeq, Key: m.Key, Properties: m.Properties}
+	l.group = strings.TrimPrefix(topic, protocol.DLQPrefix)
 	var err error
 	l.Value, err = l.Envelope.Decode(m.Value)
 	if err != nil {

@@ -6,13 +6,15 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/deadletter"
 )
 
-// Origins checks that the partitions that dead letters came from still exist. It looks each topic up once.
+// Origins checks that the partitions that dead letters came from still exist. It looks each topic up once, so all
+// the dead letters must be those of one group.
 type Origins struct {
 	Client *client.Client
-	// OnlyGroup is the only group that is to get the messages, or "" for all.
-	OnlyGroup string
+	// AllGroups is that of the Redrive.
+	AllGroups bool
 	topics    map[string]sourceTopic
 }
 
@@ -37,8 +39,8 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 		if t.err == nil {
 			t.partitioner, t.err = newPartitioner(ctx, o.Client, t.Topic)
 		}
-		if t.err == nil && o.OnlyGroup != "" {
-			t.targetErr = o.checkTarget(ctx, name)
+		if t.err == nil {
+			t.targetErr = o.checkTarget(ctx, name, l.group)
 		}
 		if o.topics == nil {
 			o.topics = map[string]sourceTopic{}
@@ -52,7 +54,7 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 		return t.err
 	case l.Envelope.Partition >= t.Partitions:
 		return Refusal(fmt.Sprintf("source topic %q has no partition %d: %s", name, l.Envelope.Partition, instead))
-	case o.targetOf(l) != "":
+	case l.Envelope.Reason != deadletter.ReasonUndecided: // see targetOf
 		return t.targetErr
 	}
 	return nil

@@ -21,7 +21,7 @@ func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r 
 		if open += s.Open; err != nil {
 			continue
 		}
-		origins := Origins{Client: s.Client, OnlyGroup: d.OnlyGroup}
+		origins := Origins{Client: s.Client, AllGroups: d.AllGroups}
 		err = s.Each(ctx, max(from, s.Progress.AckFloor+1), d.Timeout, func(l *Letter) error {
 			if l.Redriven {
 				return nil

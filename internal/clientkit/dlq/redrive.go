@@ -42,8 +42,8 @@ type Redrive struct {
 	// Match selects the dead letters, and Limit bounds their number unless it is 0.
 	Match func(*Letter) bool
 	Limit uint64
-	// OnlyGroup is the only group that is to get the messages, or "" for all.
-	OnlyGroup string
+	// AllGroups gives the messages to every group of their topics, and not only to the one that failed them.
+	AllGroups bool
 	// Warnings may be nil.
 	Warnings *Warnings
 	// Backlog returns the topic's last sequence, and how many dead letters RedriveGroup has not finished.
@@ -123,7 +123,7 @@ func (r *run) redrive(ctx context.Context, last, open uint64) (Result, error) {
 }
 
 func (d *Redrive) newRun(c *client.Client) *run {
-	origins := Origins{Client: c, OnlyGroup: d.OnlyGroup}
+	origins := Origins{Client: c, AllGroups: d.AllGroups}
 	return &run{
 		Redrive: d, origins: origins, producers: map[target]*client.Producer{},
 		seen: map[uint64]stage{}, failed: map[sourceKey]bool{},

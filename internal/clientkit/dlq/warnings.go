@@ -99,7 +99,7 @@ func (w *Warnings) Selected(ctx context.Context, origins *Origins, l *Letter) {
 			"following a key needs the consume grant on the topic, and keys in the added partitions",
 			l.Envelope.Topic, l.Key, l.Sequence, partition)
 	}
-	if origins.OnlyGroup == "" && l.Envelope.Reason != deadletter.ReasonUndecided { // no group has had an undecided one
+	if origins.AllGroups && l.Envelope.Reason != deadletter.ReasonUndecided { // no group has had an undecided one
 		w.nameOtherGroups(ctx, origins.Client, string(l.Envelope.Topic))
 	}
 	rules := w.rulesFor(ctx, origins.Client, string(l.Envelope.Topic))
@@ -139,8 +139,8 @@ func (w *Warnings) nameOtherGroups(ctx context.Context, c *client.Client, topic 
 		others = append(others[:maxNamedGroups], "and more")
 	}
 	if len(others) > 0 {
-		w.report(fmt.Sprintf("the other groups of topic %q get the messages again, even if they have finished them: "+
-			"%s; to avoid that, redrive to %q alone (--only-this-group)", topic, strings.Join(others, ", "), w.group))
+		w.report(fmt.Sprintf("the other groups of topic %q get the messages again, even if they have finished them: %s",
+			topic, strings.Join(others, ", ")))
 	}
 }
 

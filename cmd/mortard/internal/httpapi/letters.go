@@ -166,7 +166,8 @@ type redriveInput struct {
 	LetterQuery
 	Limit         uint64 `query:"limit"`
 	DryRun        bool   `query:"dry_run" doc:"Count what would happen, and change nothing"`
-	OnlyThisGroup bool   `query:"only_this_group" doc:"The topic's other groups skip the messages. Kafka consumers and readers still see them"`
+	AllGroups     bool   `query:"all_groups" doc:"Repeat the messages for every consumer. Compacted topics refuse it"`
+	OnlyThisGroup bool   `query:"only_this_group" doc:"States the default: only this group gets the messages"`
 }
 
 type redriveResult struct {
@@ -181,6 +182,9 @@ type redriveResult struct {
 }
 
 func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult, err error) {
+	if in.AllGroups && in.OnlyThisGroup {
+		return out, invalid("all_groups contradicts only_this_group: give at most one")
+	}
 	f, err := in.filter(dlq.StateOpen, receivedAt(ctx))
 	if err != nil {
 		return out, err
@@ -208,12 +212,9 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	}
 	var warnings []string
 	run := dlq.Redrive{
-		Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit,
+		Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, AllGroups: in.AllGroups,
 		Timeout: requestTimeout, PublishTimeout: requestTimeout,
 		Warnings: dlq.NewWarnings(in.Group, func(text string) { warnings = append(warnings, text) }),
-	}
-	if in.OnlyThisGroup {
-		run.OnlyGroup = in.Group
 	}
 	var r dlq.Result
 	if in.DryRun {

@@ -18,7 +18,7 @@ import (
 // select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
 
 // switches are the query parameters that mean true without a value.
-var switches = []string{"dry_run", "murmur2", "only_this_group"}
+var switches = []string{"all_groups", "dry_run", "murmur2", "only_this_group"}
 
 // checkChange refuses a request that changes something if its parameters are ambiguous.
 func checkChange(r *http.Request, body []byte) *huma.ErrorModel {

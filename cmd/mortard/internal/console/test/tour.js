@@ -176,7 +176,7 @@ async function rescueAnOrder() {
   await look("dead-letter");
   await press("Redrive", modal);
   await see("1 message will be published again", modal);
-  await see("Other groups will skip the copy", modal);
+  await see("No other consumer will get the copy", modal);
   await look("redrive");
   await confirm("Redrive");
   await see("redriven", rowOf("order-1042"));

@@ -105,6 +105,7 @@ var usages = map[string]usage{
 
 	"list-dead-letters": {tagLetters, "Needs `consume` on the topic `$dlq.{group}`."},
 	"redrive": {tagLetters, "Needs `consume` on the topic `$dlq.{group}`, and `publish` on the messages' topics. " +
+		"Only this group gets the messages, but all groups get that of an undecided transaction. " +
 		"A redrive runs for up to 2 minutes; repeat it to continue."},
 }
 

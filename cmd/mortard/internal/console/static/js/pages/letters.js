@@ -107,7 +107,7 @@ function redrive(group, filter, done) {
   const only = () => audience.value === "only";
   /** @param {Query} options */
   const send = (options) => /** @type {Promise<Redrive>} */ (request("POST", path`/dead-letters/${group}/redrive`, {
-    query: { ...filter, only_this_group: only(), ...options },
+    query: { ...filter, only_this_group: only(), all_groups: !only() || null, ...options },
   }));
   let limit = 0; // what the preview has promised
   const plan = live(new AbortController().signal, async () => {
@@ -120,7 +120,7 @@ function redrive(group, filter, done) {
         ? `${plural(redriven, "message")} will be published again to the original topic.`
         : "There is nothing to redrive."),
       redriven > 0 && h("p", {}, only()
-        ? "Other groups will skip the copy. Kafka consumers and readers without a group will see it."
+        ? "No other consumer will get the copy, unless it is that of an undecided transaction."
         : "Every group of that topic will receive the copy, including groups that have already processed the message."),
       ...warnings.map((text) => notice("warn", text)),
       failed > 0 && notice("warn", `${plural(failed, "message")} cannot be redriven: ${error}`),
