@@ -211,7 +211,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		g, staged := t.classicGroups[name], t.stagedOffsetAccess.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		if s.exists || c.FromOperator { // to Kafka's clients, a start alone does not make a group
-			s.addStarts(&t.starts, c.View.Registry)
+			s.addStarts(&o.starts, c.View.Registry)
 		}
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
@@ -230,7 +230,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 				return retry
 			}
 			o.removeGroup(name)
-			t.starts.removeGroup(name)
+			o.starts.removeGroup(name)
 			if g != nil {
 				t.discardClassicGroup(g)
 			}

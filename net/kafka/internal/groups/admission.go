@@ -36,7 +36,7 @@ func (a admission) report(t *leaderTerm) {
 			memberBytes += int64(t.catalog.budget.Used)
 		}
 		if t.offsets != nil {
-			offsetBytes = int64(t.offsets.usedBytes)
+			offsetBytes = int64(t.offsets.usedBytes + t.offsets.starts.usedBytes)
 		}
 	}
 	a.offsets.Set(stateCopies*offsetBytes, offsetBytes/snapshotDivisor)

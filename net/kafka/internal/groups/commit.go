@@ -190,7 +190,7 @@ func (t *leaderTerm) deleteOffsets(
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.classicGroups[group]
-		exists := t.groupExists(group, o) || (c.FromOperator && t.starts.of(group) != nil)
+		exists := t.groupExists(group, o) || (c.FromOperator && o.starts.of(group) != nil)
 		if !exists || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
 			return nil
@@ -217,7 +217,7 @@ func (t *leaderTerm) deleteOffsets(
 		}
 		if retry = t.stagedOffsetAccess.overrideStaged(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
 			o.removeOffsets(group, func(p partition) bool { return gone[p] })
-			t.starts.remove(group, func(p partition) bool { return gone[p] })
+			o.starts.remove(group, func(p partition) bool { return gone[p] })
 		}
 		return retry
 	})

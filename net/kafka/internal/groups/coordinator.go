@@ -148,6 +148,7 @@ func (co *Coordinator) watchTerm() {
 		t.mu.Lock()
 		found = t.corruption()
 		co.admission.report(t)
+		t.storeStarts() // those that statistics have noted, or that have waited for the feature level
 		t.mu.Unlock()
 	} else {
 		co.admission.report(nil)
@@ -173,6 +174,7 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 		if now.engine != nil {
 			t := newTerm(now.engine, co.log)
 			t.admission = co.admission
+			t.mayStoreStarts = featureEnabledFunc(v.Engine, feature.KafkaStarts)
 			t.mu.Pulse = &co.Pulse
 			t.stagedOffsetAccess = now.engine.KafkaTransactions
 			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,

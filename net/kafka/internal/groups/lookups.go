@@ -195,11 +195,12 @@ func (t *leaderTerm) noteFirstFetch(group string, p partition, offset int64) {
 	if o == nil || !t.catalog.usable() {
 		return // the lookup can be from an earlier term, and a Fetch must not wait for a load
 	}
-	if t.hasMembers(group) && !t.starts.expectsFirstFetch(group, p, time.Now()) {
+	if t.hasMembers(group) && !o.starts.expectsFirstFetch(group, p, o.now()) {
 		return // no member is about to read, so the requests came from other programs with one address and client id
 	}
-	t.noteUse(o, group)
+	o.noteUse(group)
 	if !o.hasOffset(group, p) {
-		t.starts.noteFirstFetch(group, p, offset, time.Now())
+		o.starts.noteFirstFetch(group, p, offset, o.now())
 	}
+	t.storeStarts()
 }

@@ -47,6 +47,9 @@ type offsetStore struct {
 	// corruptRows has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch
 	// nor commit offsets, and its offsets do not expire.
 	corruptRows map[string][]coord.Row
+	starts      startTable
+	// mayStoreStarts reports whether the feature level allows the rows of starts.
+	mayStoreStarts func() bool
 
 	unsentRows []coord.Row
 	writeTracker
@@ -72,6 +75,9 @@ func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	}
 	now := t.WallClock().Now()
 	for _, r := range rows {
+		if o.starts.loadRow(r, now) {
+			continue
+		}
 		d, err := decodeRow(r)
 		if err != nil {
 			group := groupOfRow(r.Key)
@@ -93,6 +99,8 @@ func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	}
 	return o
 }
+
+func (o *offsetStore) now() time.Time { return o.table.WallClock().Now() }
 
 func (o *offsetStore) isCorrupt(group string) bool { return o.corruptRows[group] != nil }
 
@@ -122,10 +130,13 @@ func (o *offsetStore) hasOffset(group string, p partition) bool {
 	return ok && committed.nextOffset >= 0
 }
 
+// noteUse records that a consumer of a group is running.
 func (o *offsetStore) noteUse(group string) {
+	now := o.now()
 	if g := o.byGroup[group]; g != nil {
-		g.lastUsed = o.table.WallClock().Now()
+		g.lastUsed = now
 	}
+	o.starts.noteUse(group, now)
 }
 
 // topicNamesOf returns the sorted names of the existing topics in which a group has offsets.
@@ -173,7 +184,7 @@ func (o *offsetStore) markActive(group, protocolType string) {
 	if protocolType == "" {
 		protocolType = g.protocolType
 	}
-	if now := o.table.WallClock().Now(); now.Sub(g.lastActive).Abs() >= activityWriteInterval ||
+	if now := o.now(); now.Sub(g.lastActive).Abs() >= activityWriteInterval ||
 		protocolType != g.protocolType {
 		o.usedBytes += len(protocolType) - len(g.protocolType)
 		g.lastActive, g.protocolType = now, protocolType
@@ -238,6 +249,7 @@ func (o *offsetStore) removeExpired(index topicIndex, inUse func(group string) b
 
 // submitChanges submits the changes since the last call, and returns lastWriteDone.
 func (o *offsetStore) submitChanges() <-chan struct{} {
+	o.unsentRows = append(o.unsentRows, o.starts.takeRows(o.mayStoreStarts)...)
 	for rows := o.unsentRows; len(rows) > 0; {
 		n := 0
 		for size := 0; n < len(rows) && size < maxWriteBytes; n++ {

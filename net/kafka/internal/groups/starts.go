@@ -1,17 +1,18 @@
 package groups
 
 import (
-	"maps"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
 // A group's lag counts from its committed offset. Until the first commit in a partition it counts from the group's
-// start there, which only the leader's memory holds.
+// start there. Kafka's clients never see a start, and no response waits for one to be stored.
 
 const (
-	// maxStarts bounds the starts of all groups, at about 100 bytes each. At most maxGroups groups have any.
-	maxStarts = 1 << 17
+	// maxTotalStartBytes bounds the starts of all groups, which count as offsets do. At most maxGroups groups have any.
+	maxTotalStartBytes = 16 << 20
 	// startRetention is how long starts outlive the last use of their group. The alert rules take a group for abandoned
 	// after the same time.
 	startRetention = 24 * time.Hour
@@ -27,7 +28,8 @@ type groupStart struct {
 	offset int64
 	// exact is set if a consumer was seen to begin at offset. Otherwise offset is where the partition ended when it was
 	// assigned, and the consumer may have begun earlier.
-	exact   bool
+	exact bool
+	// notedAt is zero if an earlier leader noted the start.
 	notedAt time.Time
 	// assignedAt is when a member got the partition, until it begins to read.
 	assignedAt time.Time
@@ -35,15 +37,19 @@ type groupStart struct {
 
 // startTable has the starts of all groups. Its zero value is ready. leaderTerm.mu guards it.
 type startTable struct {
-	byGroup map[string]*startsOfGroup
-	count   int
+	byGroup    map[string]*startsOfGroup
+	usedBytes  int
+	unsentRows []coord.Row
+	// onlyInMemory is set if the feature level has kept the starts from being stored.
+	onlyInMemory bool
 }
 
 type startsOfGroup struct {
 	partitions map[partition]groupStart
 	// protocolType is empty if the group's consumers assign partitions themselves.
 	protocolType string
-	lastUsed     time.Time
+	// lastUsed is by the broker's clock. useStoredAt is its value in the group's row.
+	lastUsed, useStoredAt time.Time
 }
 
 // of returns a group's starts. The caller must not modify the map.
@@ -59,9 +65,11 @@ func (s *startTable) noteAssigned(group string, p partition, end int64, now time
 	if _, known := s.of(group)[p]; !known {
 		s.put(group, p, groupStart{offset: end, notedAt: now})
 	}
-	if g := s.byGroup[group]; g != nil {
-		g.protocolType, g.lastUsed = consumerProtocolType, now
+	if g := s.byGroup[group]; g != nil && g.protocolType == "" {
+		g.protocolType = consumerProtocolType
+		s.unsentRows = append(s.unsentRows, startGroupRow(group, g))
 	}
+	s.noteUse(group, now)
 }
 
 // expectFirstFetch records that a member is about to read a partition that has a start.
@@ -88,27 +96,50 @@ func (s *startTable) noteFirstFetch(group string, p partition, offset int64, now
 
 // put sets a start, unless that would exceed a limit.
 func (s *startTable) put(group string, p partition, at groupStart) {
-	g := s.byGroup[group]
-	if _, known := s.of(group)[p]; !known {
-		isFull := s.count >= maxStarts || (g == nil && len(s.byGroup) >= maxGroups)
-		if isFull || strings.HasPrefix(group, consoleGroupPrefix) {
-			return
-		}
-		s.count++
+	was, known := s.of(group)[p]
+	if !known && !s.admits(group) {
+		return
 	}
+	if s.byGroup[group] == nil {
+		s.unsentRows = append(s.unsentRows, startGroupRow(group, s.ensureGroup(group, at.notedAt)))
+	}
+	if !known {
+		s.usedBytes += rowSize(group, "")
+	}
+	if !known || was.offset != at.offset || was.exact != at.exact {
+		s.unsentRows = append(s.unsentRows, startRow(group, p, at))
+	}
+	s.byGroup[group].partitions[p] = at
+	s.noteUse(group, at.notedAt)
+}
+
+// admits reports whether a group may get another start.
+func (s *startTable) admits(group string) bool {
+	return s.usedBytes+rowSize(group, "") <= maxTotalStartBytes &&
+		(s.byGroup[group] != nil || len(s.byGroup) < maxGroups) &&
+		!strings.HasPrefix(group, consoleGroupPrefix)
+}
+
+func (s *startTable) ensureGroup(group string, now time.Time) *startsOfGroup {
 	if s.byGroup == nil {
 		s.byGroup = map[string]*startsOfGroup{}
 	}
-	if g == nil {
-		g = &startsOfGroup{partitions: map[partition]groupStart{}}
-		s.byGroup[group] = g
+	if s.byGroup[group] == nil {
+		s.byGroup[group] = &startsOfGroup{partitions: map[partition]groupStart{}, lastUsed: now, useStoredAt: now}
 	}
-	g.partitions[p], g.lastUsed = at, at.notedAt
+	return s.byGroup[group]
 }
 
+// noteUse rewrites the group's row at most once per activityWriteInterval.
 func (s *startTable) noteUse(group string, now time.Time) {
-	if g := s.byGroup[group]; g != nil {
-		g.lastUsed = now
+	g := s.byGroup[group]
+	if g == nil {
+		return
+	}
+	g.lastUsed = now
+	if now.Sub(g.useStoredAt).Abs() >= activityWriteInterval {
+		g.useStoredAt = now
+		s.unsentRows = append(s.unsentRows, startGroupRow(group, g))
 	}
 }
 
@@ -118,23 +149,30 @@ func (s *startTable) remove(group string, gone func(partition) bool) {
 	if g == nil {
 		return
 	}
-	s.count -= len(g.partitions)
-	maps.DeleteFunc(g.partitions, func(p partition, _ groupStart) bool { return gone(p) })
-	s.count += len(g.partitions)
+	for p := range g.partitions {
+		if gone(p) {
+			delete(g.partitions, p)
+			s.usedBytes -= rowSize(group, "")
+			s.unsentRows = append(s.unsentRows, coord.Row{Key: startKey(group, p)})
+		}
+	}
 	if len(g.partitions) == 0 {
 		delete(s.byGroup, group)
+		s.unsentRows = append(s.unsentRows, coord.Row{Key: startGroupKey(group)})
 	}
 }
 
 func (s *startTable) removeGroup(group string) { s.remove(group, func(partition) bool { return true }) }
 
-// removeObsolete deletes the starts that a commit has replaced, and those of deleted topics and abandoned groups.
-func (s *startTable) removeObsolete(o *offsetStore, index topicIndex, inUse func(group string) bool, now time.Time) {
+// removeObsolete deletes the starts that a commit has replaced, and those of deleted topics. If expire is set, it
+// also deletes those of abandoned groups.
+func (s *startTable) removeObsolete(o *offsetStore, index topicIndex, inUse func(group string) bool, expire bool) {
+	now := o.now()
 	for name, g := range s.byGroup {
 		if inUse(name) {
-			g.lastUsed = now
+			s.noteUse(name, now)
 		}
-		abandoned := o.byGroup[name] == nil && now.Sub(g.lastUsed) > startRetention
+		abandoned := expire && o.byGroup[name] == nil && now.Sub(g.lastUsed) > startRetention
 		s.remove(name, func(p partition) bool { return abandoned || o.hasOffset(name, p) || p.findTopic(index) == nil })
 	}
 }

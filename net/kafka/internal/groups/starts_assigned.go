@@ -2,7 +2,6 @@ package groups
 
 import (
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -54,29 +53,32 @@ func (co *Coordinator) noteConsumerAssignment(c *api.Call, t *leaderTerm, group 
 // noteAssignment gives a start to each of a member's partitions that has neither one nor an offset. It runs before the
 // member learns of them, so every message that is stored afterwards counts. It modifies assigned.
 func (co *Coordinator) noteAssignment(c *api.Call, t *leaderTerm, group string, assigned map[partition]bool) {
-	o := t.loadOffsets()
-	if o == nil {
+	if t.loadOffsets() == nil {
 		return
 	}
-	t.mu.Lock()
-	t.noteUse(o, group)
-	for p := range assigned {
-		t.starts.expectFirstFetch(group, p, time.Now())
-		if _, started := t.starts.of(group)[p]; started || o.hasOffset(group, p) {
-			delete(assigned, p)
-		}
-	}
-	t.mu.Unlock()
+	t.expectFirstFetches(group, assigned)
 	for p := range assigned {
 		if end, known := co.endOf(c, p.findTopic(c.View.Registry), int32(p.index)); known {
 			t.noteAssigned(group, p, end)
 		}
 	}
+	t.expectFirstFetches(group, assigned) // for the new starts
+}
+
+// expectFirstFetches records that a member is about to read these partitions. It removes those from assigned that have
+// a start or an offset.
+func (t *leaderTerm) expectFirstFetches(group string, assigned map[partition]bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	o := t.offsets
+	o.noteUse(group)
 	for p := range assigned {
-		t.starts.expectFirstFetch(group, p, time.Now())
+		o.starts.expectFirstFetch(group, p, o.now())
+		if _, started := o.starts.of(group)[p]; started || o.hasOffset(group, p) {
+			delete(assigned, p)
+		}
 	}
+	t.storeStarts()
 }
 
 // endOf returns the offset of the next message of a partition, which may be in another replica group.
@@ -89,18 +91,20 @@ func (co *Coordinator) endOf(c *api.Call, topic *coord.Topic, index int32) (end 
 }
 
 // noteAssigned does nothing if the members have left while the partition's end was read, since the group may be deleted.
+// It leaves the write to storeStarts, so that the partitions of an assignment share one.
 func (t *leaderTerm) noteAssigned(group string, p partition, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.catalog.usable() && t.hasMembers(group) {
-		t.starts.noteAssigned(group, p, end, time.Now())
+	if o := t.cachedOffsets(); o != nil && t.catalog.usable() && t.hasMembers(group) {
+		o.starts.noteAssigned(group, p, end, o.now())
 	}
 }
 
-// noteUse records that a consumer of a group is running. The caller holds mu.
-func (t *leaderTerm) noteUse(o *offsetStore, group string) {
-	o.noteUse(group)
-	t.starts.noteUse(group, time.Now())
+// storeStarts submits the changes to the starts, and does not wait for them. The caller holds mu.
+func (t *leaderTerm) storeStarts() {
+	if o := t.cachedOffsets(); o != nil && t.ctx.Err() == nil {
+		o.submitChanges()
+	}
 }
 
 // noteInheritedAssignments gives starts to the members that a new leader has taken over, which do not ask for their

@@ -60,20 +60,21 @@ func TestStarts_AFirstFetchMayPrecedeTheLoadsOfANewTerm(t *testing.T) {
 		r.noteFirstFetch("g", first, 3)
 		r.loadOffsets()
 		r.noteFirstFetch("g", first, 5)
-		expect(r, r.starts.count, 0)
+		expect(r, r.offsets.starts.usedBytes, 0)
 		r.loadCatalog()
 		r.noteFirstFetch("g", first, 7)
-		expect(r, r.starts.of("g")[first].offset, 7)
+		expect(r, r.offsets.starts.of("g")[first].offset, 7)
 	})
 }
 
 func TestStarts_AreNotGivenToAGroupWhoseMembersHaveLeft(t *testing.T) {
 	withRig(t, func(r *rig) {
+		r.loadOffsets()
 		r.join("running")
 		r.noteAssigned("deleted", first, 5)
 		r.noteAssigned("running", first, 5)
-		expect(r, len(r.starts.of("deleted")), 0)
-		expect(r, len(r.starts.of("running")), 1)
+		expect(r, len(r.offsets.starts.of("deleted")), 0)
+		expect(r, len(r.offsets.starts.of("running")), 1)
 	})
 }
 
@@ -83,15 +84,20 @@ func TestStarts_AreBounded(t *testing.T) {
 	for i := range maxGroups + 1 {
 		s.noteAssigned(fmt.Sprint(i), partition{}, 0, time.Now())
 	}
-	for i := range uint64(maxStarts) {
+	for i := range uint64(maxTotalStartBytes / rowOverheadBytes) {
 		s.noteAssigned("0", partition{incarnation: i}, 0, time.Now())
 	}
-	if s.count != maxStarts || len(s.byGroup) != maxGroups || s.of(consoleGroupPrefix+"1") != nil {
-		t.Errorf("%d groups have %d starts", len(s.byGroup), s.count)
+	free := maxTotalStartBytes - s.usedBytes
+	if free < 0 || free >= rowSize("0", "") || len(s.byGroup) != maxGroups || s.of(consoleGroupPrefix+"1") != nil {
+		t.Errorf("%d groups have %d bytes of starts", len(s.byGroup), s.usedBytes)
 	}
 	s.removeGroup("0")
-	if s.count != maxGroups-1 {
-		t.Errorf("%d starts are left", s.count)
+	want := 0
+	for group := range s.byGroup {
+		want += rowSize(group, "")
+	}
+	if len(s.byGroup) != maxGroups-1 || s.usedBytes != want {
+		t.Errorf("%d groups and %d bytes are left, want %d bytes", len(s.byGroup), s.usedBytes, want)
 	}
 }
 
@@ -108,8 +114,9 @@ func TestStarts_EndWithACommitTheirTopicOrADayWithoutUse(t *testing.T) {
 	s.noteAssigned("crashing", partition{}, 0, now.Add(-time.Hour))
 	s.noteAssigned("deleted", partition{topicID: 1}, 0, now)
 	o := &offsetStore{byGroup: map[string]*groupOffsets{"committed": {partitions: map[partition]committedOffset{{}: {}}}}}
-	s.removeObsolete(o, oneTopic{}, func(group string) bool { return group == "hung" }, now)
-	if s.count != 2 || s.of("hung") == nil || s.of("crashing") == nil {
+	o.table = new(fakeTable)
+	s.removeObsolete(o, oneTopic{}, func(group string) bool { return group == "hung" }, true)
+	if len(s.byGroup) != 2 || s.of("hung") == nil || s.of("crashing") == nil {
 		t.Errorf("%v remain", s.byGroup)
 	}
 }

@@ -103,7 +103,8 @@ func (co *Coordinator) nonShareGroupStats(
 	return list, nil
 }
 
-// noteMissingStarts gives a start to each assigned partition of g that has no position, as after a change of leader.
+// noteMissingStarts gives a start to each assigned partition of g that has no position, as after a change of leader
+// below feature.KafkaStarts.
 func (r *groupWithOffsets) noteMissingStarts(t *leaderTerm, g *stat.KafkaGroup, topics map[string]*coord.TopicStats) {
 	for _, read := range g.Topics {
 		topic := topics[read.Topic]
@@ -145,11 +146,11 @@ func collectGroupsWithOffsets(
 		}
 	}
 	all := groupsView{offsets: o, topics: index, groupRecords: records}
-	starts := new(startTable)
+	starts := &o.starts
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		all.classicGroups, starts = t.classicGroups, &t.starts
+		all.classicGroups = t.classicGroups
 		if t.catalog.usable() {
 			all = t.viewGroups(o, index)
 		}
@@ -168,7 +169,7 @@ func collectGroupsWithOffsets(
 			s.consumerMembers = all.consumerMembers(name)
 			reports = append(reports, groupWithOffsets{
 				groupSummary: s, offsets: copyOffsets(o.offsetsOf(name)), starts: maps.Clone(starts.of(name)),
-				idle: idleTimeOf(&s, o, starts),
+				idle: idleTimeOf(&s, o),
 			})
 		}
 	}
@@ -176,14 +177,14 @@ func collectGroupsWithOffsets(
 }
 
 // idleTimeOf returns how long a group has been unused. What a previous leader saw can be activityWriteInterval too old.
-func idleTimeOf(s *groupSummary, o *offsetStore, starts *startTable) time.Duration {
+func idleTimeOf(s *groupSummary, o *offsetStore) time.Duration {
 	var times []time.Duration
+	now := o.now()
 	if g := o.byGroup[s.name]; g != nil {
-		now := o.table.WallClock().Now()
 		times = append(times, now.Sub(g.lastActive), now.Sub(g.lastUsed))
 	}
-	if g := starts.byGroup[s.name]; g != nil {
-		times = append(times, time.Since(g.lastUsed))
+	if g := o.starts.byGroup[s.name]; g != nil {
+		times = append(times, now.Sub(g.lastUsed))
 	}
 	if len(times) == 0 || len(s.classicMembers) > 0 || len(s.consumerMembers) > 0 {
 		return 0

@@ -36,6 +36,7 @@ type leaderTerm struct {
 	catalogStore       catalogStore
 	stagedOffsetAccess stagedOffsetAccess
 	admission          admission
+	mayStoreStarts     func() bool
 	// ctx is cancelled, under mu, when this node's leadership ends.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -54,7 +55,6 @@ type leaderTerm struct {
 	lastTicket          membership.Ticket
 	offsets             *offsetStore // nil until first needed
 	catalog             *catalog     // nil until first needed
-	starts              startTable
 	warnedOffsetsFullAt time.Time
 }
 
@@ -75,6 +75,7 @@ func newTerm(t offsetTable, log *slog.Logger) *leaderTerm {
 	return &leaderTerm{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
 		catalogStore:        catalogStore{enabled: func() bool { return false }},
+		mayStoreStarts:      func() bool { return false },
 		classicGroups:       map[string]*classicGroup{},
 		classicMemoryBudget: membership.MemoryBudget{Limit: maxTotalMemberBytes},
 		replyChannels:       map[membership.Ticket]chan<- membership.Reply{},
@@ -282,6 +283,10 @@ func (t *leaderTerm) loadOffsets() *offsetStore {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.offsets != nil && t.offsets.starts.onlyInMemory {
+		o.starts = t.offsets.starts
+	}
+	o.mayStoreStarts = t.mayStoreStarts
 	t.offsets = o
 	return o
 }
@@ -302,9 +307,10 @@ func (t *leaderTerm) cleanUpGroups(topics func() topicIndex) {
 				return t.classicGroups[name] != nil || t.catalog.consumerGroups[name] != nil || staged[name] != nil ||
 					t.catalog.isCorrupt(name)
 			}
-			expired = o.removeExpired(index, inUse, time.Since(t.startedAt) > offsetExpiryGrace)
+			expire := time.Since(t.startedAt) > offsetExpiryGrace
+			expired = o.removeExpired(index, inUse, expire)
 			t.catalog.removeIdleGroups(o)
-			t.starts.removeObsolete(o, index, inUse, time.Now())
+			o.starts.removeObsolete(o, index, inUse, expire)
 		}
 	})
 	if code == 0 {
