@@ -12,13 +12,14 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // groupRow is a line of groups list.
 type groupRow struct {
 	Group    string    `json:"group"`
 	Topic    string    `json:"topic"`
-	Lag      uint64    `json:"lag" column:"pipe"`
+	Lag      int64     `json:"lag" column:"pipe"`
 	TotalLag lagFigure `json:"total_lag,omitzero" column:"terminal"`
 	TimeLag  timeLag   `json:"-" column:"terminal" header:"TIME LAG"`
 	State    string    `json:"state"`
@@ -38,7 +39,7 @@ type lagFigure struct{ figure }
 // totalLagOf works for the elements of /groups too, which have no partitions.
 func totalLagOf(g *admin.Group) lagFigure {
 	if g.IsKafka() {
-		return lagFigure{figure{g.Lag, len(g.Unreachable) == 0}}
+		return lagFigure{figure{g.Lag, len(g.Unreachable) == 0 && !g.StartUnknown}}
 	}
 	// A broker before 0.5.0 reports no total, which therefore reads as less than the largest partition's lag.
 	total := max(g.TotalLag, totalLag(g))
@@ -65,10 +66,10 @@ partition. A Kafka group has a line for each of its topics, and a state that beg
 group is listed as its work queues.
 If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
-Columns: group, topic, lag, state. In a pipe, the lag of a native or share group is that of its largest
-partition, unless you add --total-lag. A terminal and --json show total_lag, the time lag (lag_ms: how long
-the oldest unfinished message has been due), the type (native, or Kafka's classic, consumer or share), and
-the reason if a group is not moving or is late.`,
+Columns: group, topic, lag (-1 if unknown), state. In a pipe, the lag of a native or share group is that of
+its largest partition, unless you add --total-lag. A terminal and --json show total_lag, the time lag (lag_ms:
+how long the oldest unfinished message has been due), the type (native, or Kafka's classic, consumer or share),
+and the reason if a group is not moving or is late.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --total-lag | sort -k3 -n
   mortarmq groups list --topic orders --json`,
@@ -94,12 +95,13 @@ the reason if a group is not moving or is late.`,
 			}
 		}
 		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
+			isLowerBound := g.StartUnknown || len(g.Unreachable) > 0
 			row := groupRow{
-				Group: g.Group, Topic: g.Topic, Lag: g.Lag, TotalLag: totalLagOf(g), State: g.State, Type: g.Type,
-				TimeLag: timeLag{g.LagMs}, LagMs: g.LagMs,
+				Group: g.Group, Topic: g.Topic, Lag: stat.ShownLag(g.Lag, isLowerBound), TotalLag: totalLagOf(g),
+				State: g.State, Type: g.Type, TimeLag: timeLag{g.LagMs}, LagMs: g.LagMs,
 			}
 			if total {
-				row.Lag = row.TotalLag.n
+				row.Lag = stat.ShownLag(row.TotalLag.n, isLowerBound)
 			}
 			if g.Stall != nil {
 				row.Stall = string(g.Stall.Reason)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
@@ -63,15 +62,14 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 	}
 	var rows []kafkaPartitionRow
 	var lag uint64
+	var startUnknown bool
 	for _, t := range g.Topics {
+		startUnknown = startUnknown || (g.Type != stat.TypeShare && t.StartUnknown())
 		for _, p := range t.Partitions {
 			m := members[p.Member]
 			row := kafkaPartitionRow{
-				t.Topic, p.Partition, p.Committed, p.End, int64(p.Lag), timeLag{p.LagMs}, p.Member, m.Host,
+				t.Topic, p.Partition, p.Committed, p.End, p.ShownLag(), timeLag{p.LagMs}, p.Member, m.Host,
 				protocol.CleanClientName(m.ClientID), m.User, g.Kind(), p.LagMs, p.StartUnknown,
-			}
-			if !p.LagKnown() {
-				row.Lag = -1
 			}
 			rows = append(rows, row)
 			lag += p.Lag
@@ -91,7 +89,7 @@ func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
 		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
 	}
 	total := fmt.Sprint(lag)
-	if len(unreachable) > 0 || slices.ContainsFunc(rows, func(r kafkaPartitionRow) bool { return r.StartUnknown }) {
+	if len(unreachable) > 0 || startUnknown {
 		total = fmt.Sprintf("unknown (at least %d)", lag)
 	}
 	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %s, type %s\n",

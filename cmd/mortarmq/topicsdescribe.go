@@ -64,10 +64,11 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 		d.Partitions = append(d.Partitions, partitionStats(p))
 	}
 	for _, g := range s.Groups {
-		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, totalLag(&g), g.Connected(), g.Type})
+		d.Groups = append(d.Groups,
+			topicGroup{g.Group, g.State, int64(g.Lag), int64(totalLag(&g)), g.Connected(), g.Type})
 	}
 	for g, offsets := range stat.KafkaPositions(s.KafkaGroups) {
-		lag, _ := offsets.Lag()
+		lag := offsets.ShownLag()
 		d.Groups = append(d.Groups,
 			topicGroup{g.Group, stat.KafkaStatePrefix + g.State, lag, lag, len(g.Members), g.Kind()})
 	}
@@ -111,8 +112,8 @@ func renderPartitions(partitions []partitionStats) []byte {
 type topicGroup struct {
 	Group    string `json:"group"`
 	State    string `json:"state"`
-	Lag      uint64 `json:"lag" column:"pipe"`
-	TotalLag uint64 `json:"total_lag" column:"terminal"`
+	Lag      int64  `json:"lag" column:"pipe"`
+	TotalLag int64  `json:"total_lag" column:"terminal"`
 	Members  int    `json:"members"`
 	Type     string `json:"type,omitempty"`
 }

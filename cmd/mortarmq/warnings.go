@@ -105,6 +105,8 @@ func warnKafkaUnread(inv *invocation.Invocation, report *admin.Report, s purgeSc
 		if t.Topic == s.topic && len(t.Unreachable) > 0 {
 			inv.Note("warning: it is unknown how many messages Kafka group %q has not read in replica group %q",
 				g.Group, t.Unreachable[0].ReplicaGroup)
+		} else if t.Topic == s.topic && t.StartUnknown() {
+			inv.Note("warning: it is unknown how many messages Kafka group %q has not read, until it commits", g.Group)
 		}
 	}
 }

@@ -77,8 +77,32 @@ type KafkaPartition struct {
 	ReplicaGroup string `json:"replica_group,omitempty"`
 }
 
-// LagKnown is false if Lag is 0 only because the end is unknown.
-func (p *KafkaPartition) LagKnown() bool { return p.End >= 0 || p.Committed < 0 }
+// ShownLag returns the lag to show to users, for whom 0 means caught up. So a lower bound of 0 becomes -1.
+func ShownLag(lag uint64, isLowerBound bool) int64 {
+	if lag == 0 && isLowerBound {
+		return -1
+	}
+	return int64(lag)
+}
+
+// LagKnown is false if Lag is 0 only because the start or the end is unknown.
+func (p *KafkaPartition) LagKnown() bool { return !p.StartUnknown && (p.End >= 0 || p.Committed < 0) }
+
+// ShownLag returns Lag, or -1 if it is unknown.
+func (p *KafkaPartition) ShownLag() int64 { return ShownLag(p.Lag, !p.LagKnown()) }
+
+// ShownLag returns the sum of the partitions' lags, or -1 in place of a 0 that may omit messages.
+func (t *KafkaTopic) ShownLag() int64 {
+	total, _ := t.Lag()
+	return ShownLag(total, t.StartUnknown() || len(t.Unreachable) > 0)
+}
+
+// StartUnknown reports whether the topic's lag may omit messages, because the group's position in a partition is
+// unknown. Until its first assignment a group has no position at all.
+func (t *KafkaTopic) StartUnknown() bool {
+	isUnknown := func(p KafkaPartition) bool { return p.StartUnknown }
+	return len(t.Partitions) == 0 || slices.ContainsFunc(t.Partitions, isUnknown)
+}
 
 // Lag returns the sum and the maximum of the partitions' lags. The sum is the lag of a Kafka group in every tool.
 func (t *KafkaTopic) Lag() (total, largest uint64) {

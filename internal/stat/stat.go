@@ -108,6 +108,8 @@ type Group struct {
 	Stall *Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late. Only the leader has it"`
 
 	LagMs *int64 `json:"lag_ms,omitempty" doc:"How long its oldest unfinished message has been due; absent if unknown"`
+	// StartUnknown is KafkaTopic.StartUnknown.
+	StartUnknown bool `json:"start_unknown,omitempty" doc:"A Kafka group's lag may omit earlier messages"`
 
 	OldestDue *OldestDue `json:"oldest_due,omitempty" doc:"In a work queue: the job that has been due longest"`
 	LimitedBy string     `json:"limited_by,omitempty" doc:"The setting that holds jobs back now, which is not a stall"`

@@ -10,7 +10,8 @@ import (
 var (
 	kafkaLag = gauge("kafka_group_lag", "Retained messages after a Kafka group's committed offsets, "+
 		"or after its start in a partition without one. "+
-		"Absent while this node does not know where one of them ends, in another replica group.", "topic", "group")
+		"Absent while this node does not know where one of them ends, in another replica group, "+
+		"and in place of 0 while a start is unknown.", "topic", "group")
 	// A follower does not know the members, so only the leader reports these.
 	kafkaMembers    = gauge("kafka_group_members", "Members of a Kafka group. Only the leader reports it.", "group")
 	kafkaRebalances = counter("kafka_group_rebalances_total", "Rebalances of a Kafka group. Only the leader reports it.", "group")
@@ -33,8 +34,10 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 			e.omit(kafkaLag, t.Topic, g.Group)
 			continue
 		}
-		total, _ := t.Lag()
-		e.emit(kafkaLag, float64(total), t.Topic, g.Group)
+		// An unknown start can last as long as its partition is quiet, so it hides no other lag, nor the totals.
+		if lag := t.ShownLag(); lag >= 0 {
+			e.emit(kafkaLag, float64(lag), t.Topic, g.Group)
+		}
 	}
 }
 
@@ -51,6 +54,7 @@ func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
 		list = append(list, Group{
 			Group: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Type: g.Kind(),
 			Lag: lag, TotalLag: lag, Due: lag, LagMs: t.LagMs(), Stall: g.StallIn(t), Unreachable: t.Unreachable,
+			StartUnknown: t.StartUnknown(),
 		})
 	}
 	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })

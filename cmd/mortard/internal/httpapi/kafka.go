@@ -30,12 +30,13 @@ type kafkaGroup struct {
 	Topic       string      `json:"topic"`
 	State       string      `json:"state"`
 	MemberCount int         `json:"member_count"`
-	Lag         uint64      `json:"lag" doc:"Messages after the committed offsets"`
+	Lag         int64       `json:"lag" doc:"Messages after the committed offsets; -1 if unknown"`
 	LagMs       *int64      `json:"lag_ms,omitempty" doc:"The age of the oldest of those messages; absent if unknown"`
 	Type        string      `json:"type"`
 	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late"`
 
-	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
+	Unreachable  []stat.Unreachable `json:"unreachable,omitempty"`
+	StartUnknown bool               `json:"start_unknown,omitempty" doc:"The lag may omit earlier messages"`
 }
 
 // kafkaSnapshot leaves out the native groups. An empty name selects all.
@@ -54,9 +55,9 @@ func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (ka
 	}
 	all := []kafkaGroup{}
 	for g, t := range stat.KafkaPositions(snap.Kafka) {
-		lag, _ := t.Lag()
 		all = append(all, kafkaGroup{
-			g.Group, t.Topic, g.State, len(g.Members), lag, t.LagMs(), g.Kind(), g.StallIn(t), t.Unreachable,
+			g.Group, t.Topic, g.State, len(g.Members), t.ShownLag(), t.LagMs(), g.Kind(), g.StallIn(t),
+			t.Unreachable, t.StartUnknown(),
 		})
 	}
 	for _, g := range snap.Kafka {
@@ -87,8 +88,31 @@ type KafkaGroupPath struct {
 
 type kafkaGroupDetail struct {
 	stat.KafkaGroup
-	Stall *stat.Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late"`
+	Topics []kafkaTopic `json:"topics"`
+	Stall  *stat.Stall  `json:"stall,omitempty" doc:"Present while it is not moving or is late"`
 	View
+}
+
+type kafkaTopic struct {
+	stat.KafkaTopic
+	Partitions []kafkaPartition `json:"partitions"`
+}
+
+// kafkaPartition has a signed lag, which the commands of earlier releases could not decode from the admin port.
+type kafkaPartition struct {
+	stat.KafkaPartition
+	Lag int64 `json:"lag"`
+}
+
+func showKafkaTopics(topics []stat.KafkaTopic) []kafkaTopic {
+	shown := make([]kafkaTopic, len(topics))
+	for i, t := range topics {
+		shown[i] = kafkaTopic{t, make([]kafkaPartition, len(t.Partitions))}
+		for j, p := range t.Partitions {
+			shown[i].Partitions[j] = kafkaPartition{p, p.ShownLag()}
+		}
+	}
+	return shown
 }
 
 // getKafkaGroup shows the topics that the caller may see. A group without any does not exist for that caller.
@@ -102,16 +126,15 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 		return kafkaGroupDetail{}, err
 	}
 	for _, g := range snap.Kafka {
-		visible := []stat.KafkaTopic{}
+		var visible []stat.KafkaTopic
 		for _, t := range g.Topics {
 			if who.sees(t.Topic, g.Group) {
-				t.Partitions = append([]stat.KafkaPartition{}, t.Partitions...) // [], not null
 				visible = append(visible, t)
 			}
 		}
 		if len(visible) > 0 || who.sees("*", g.Group) {
 			g.Type, g.Topics, g.Members = g.Kind(), visible, append([]stat.KafkaMember{}, g.Members...)
-			return kafkaGroupDetail{g, g.Stall(), View{stale(snap)}}, nil
+			return kafkaGroupDetail{g, showKafkaTopics(visible), g.Stall(), View{stale(snap)}}, nil
 		}
 	}
 	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q that your grants cover: %w",

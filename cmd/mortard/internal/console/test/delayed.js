@@ -163,6 +163,18 @@ async function sortLargeGroupsByTimeLag({ page, look }) {
 }
 
 /** @param {Tab} tab */
+async function showAnUnknownLagAsUnknown({ page }) {
+  const hung = { group: "hung", topic: "reminders", state: "stable", type: "classic", member_count: 1 };
+  await replaceList(page, "groups", "groups", () => []);
+  await replaceList(page, "kafka-groups", "groups", () => [{ ...hung, lag: -1, start_unknown: true }]);
+  for (const [name, title] of [["Overview", "Overview"], ["Groups", "Consumer groups"]]) {
+    await page.getByRole("navigation").getByRole("link", { name }).click();
+    await page.getByRole("heading", { name: title, exact: true }).waitFor();
+    await page.getByRole("row").filter({ hasText: "hung" }).getByText("unknown", { exact: true }).waitFor();
+  }
+}
+
+/** @param {Tab} tab */
 async function fitLargeTopicsAndConnections({ page, look }) {
   await replaceList(page, "topics", "topics", (real) => [
     { ...real, name: longName, index: true, durability: "memory", messages: 99_999_999_999, disk_bytes: 9e12, partitions: 10_000 },
@@ -185,6 +197,7 @@ try {
   await renderTheSameMarkupTwice(tab);
   await listTheFullestBudgetFirst(tab);
   await sortLargeGroupsByTimeLag(tab);
+  await showAnUnknownLagAsUnknown(tab);
   await fitLargeTopicsAndConnections(tab);
   await tab.page.unrouteAll({ behavior: "wait" });
   await tab.page.close();

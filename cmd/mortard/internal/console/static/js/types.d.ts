@@ -233,6 +233,7 @@ export interface KafkaGroup {
   member_count: number;
   lag: number;
   lag_ms?: number;
+  start_unknown?: boolean;
   type?: string;
   stall?: Stall;
   unreachable?: Unreachable[];

@@ -122,16 +122,18 @@ var groupTypes = map[string]goType{
 		"client_id":   doc("The name that its client gives itself"),
 		"host":        doc("The IP address that it is connected from"),
 	}},
-	"stat.KafkaTopic": {"A Kafka group's position in one topic", fields{
+	"httpapi.kafkaTopic": {about: "A Kafka group's position in one topic"},
+	"stat.KafkaTopic": {fields: fields{
 		"topic":       groupTopic,
 		"partitions":  doc("The partitions with an offset or an owner. A share group's are in its work queue"),
 		"unreachable": kafkaUnreachable,
 	}},
-	"stat.KafkaPartition": {"A Kafka group's position in one partition", fields{
+	"httpapi.kafkaPartition": {about: "A Kafka group's position in one partition"},
+	"stat.KafkaPartition": {fields: fields{
 		"partition":     partition,
 		"committed":     doc("The next offset to read, or -1 if none is committed"),
 		"end":           doc("The offset of the next message to be published, or -1 if it is unknown"),
-		"lag":           doc("The retained messages from the committed offset on; 0 if the end is unknown"),
+		"lag":           doc("The retained messages from the committed offset on; -1 if that is unknown"),
 		"replica_group": doc("The replica group that holds the partition, unless that is the home"),
 		"member":        doc("The id of the member that owns the partition, or empty"),
 	}},

@@ -32,19 +32,22 @@ export const isQueue = (g) => g.type === "share" || ("settings" in g && !!g.sett
 export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.group}` : path`/kafka-groups/${g.group}`, g.group);
 
 /**
- * A Kafka group's lag is the sum of its partitions, so all of it is due.
+ * A Kafka group's lag is the sum of its partitions, so all of it is due. It is -1 if unknown.
  * @param {ListedGroup} g
  */
 export const due = (g) => ("due" in g ? g.due : g.lag);
 
 /**
- * A Kafka group's lag is only a lower bound while a replica group is unreachable.
- * @param {Pick<KafkaGroup, "lag" | "unreachable">} g
+ * A Kafka group's lag is only a lower bound while a replica group is unreachable, or a start is unknown.
+ * @param {Pick<KafkaGroup, "lag" | "unreachable" | "start_unknown">} g
  */
-export function kafkaLag({ lag, unreachable }) {
-  if (!unreachable?.length) return count(lag);
+export function kafkaLag({ lag, unreachable, start_unknown: startUnknown }) {
+  if (!unreachable?.length && !startUnknown) return count(lag);
   return lag > 0 ? `at least ${count(lag)}` : "unknown";
 }
+
+/** @param {ListedGroup} g */
+export const dueText = (g) => ("due" in g ? count(g.due) : kafkaLag(g));
 
 /** @param {ListedGroup} g */
 export function totalLag(g) {
@@ -117,7 +120,7 @@ export async function allGroups(signal, query) {
  */
 export const laggingKafkaGroups = async (topic) =>
   /** @type {KafkaGroup[]} */ ((await firstGroups("/kafka-groups", undefined, { topic }, Infinity)).groups)
-    .filter((g) => g.lag > 0 || g.unreachable).sort((a, b) => b.lag - a.lag);
+    .filter((g) => g.lag !== 0 || g.unreachable).sort((a, b) => b.lag - a.lag);
 
 /**
  * @param {GroupPage} page
@@ -130,7 +133,7 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
   "#Time lag": timeLag,
-  "#Due": (g) => ("due" in g ? count(g.due) : kafkaLag(g)),
+  "#Due": dueText,
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
   "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),
 }, noneVisible("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));

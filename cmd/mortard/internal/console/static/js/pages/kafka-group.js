@@ -11,14 +11,19 @@ import { maxPartitions, partitionsOmitted } from "./topic.js";
 /** @import { KafkaGroupDetail, KafkaTopic, Visit } from "../types.js" */
 
 /** @param {KafkaTopic[]} topics */
-const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => sum + p.lag, 0);
+const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => sum + Math.max(p.lag, 0), 0);
+
+/** @param {KafkaTopic[]} topics */
+const startUnknown = (topics) =>
+  topics.some((t) => !t.partitions.length || t.partitions.some((p) => p.start_unknown));
 
 /** @param {KafkaTopic[]} topics */
 function longestTimeLag(topics) {
   const partitions = topics.flatMap((t) => t.partitions);
   const ms = partitions.reduce((longest, p) => Math.max(longest, p.lag_ms ?? 0), 0);
   // An unknown start does not hide that another partition is late.
-  const unknown = partitions.some((p) => p.lag_ms === undefined && !(p.start_unknown && ms > 0));
+  const unknown = partitions.some((p) => p.lag_ms === undefined && !p.start_unknown) ||
+    (ms === 0 && startUnknown(topics));
   return timeLag(unknown ? {} : { lag_ms: ms });
 }
 
@@ -34,7 +39,8 @@ export function kafkaGroupPage({ path: { group }, signal }) {
   const route = path`/kafka-groups/${group}`;
   /** @type {KafkaGroupDetail} */
   let g;
-  const unread = () => (unreachable(g.topics).length ? "at least " : "") + plural(lag(g.topics), "message");
+  const unread = () =>
+    (unreachable(g.topics).length || startUnknown(g.topics) ? "at least " : "") + plural(lag(g.topics), "message");
   const consequence = () => (g.type === "share"
     ? `This deletes its ${plural(g.topics.length, "work queue")}, whatever is still due.`
     : `This forgets its offsets, with ${unread()} unread.`);
@@ -46,7 +52,7 @@ export function kafkaGroupPage({ path: { group }, signal }) {
     g = await get(route, signal);
     remove.disabled = false;
     const share = g.type === "share";
-    const total = { lag: lag(g.topics), unreachable: unreachable(g.topics) };
+    const total = { lag: lag(g.topics), unreachable: unreachable(g.topics), start_unknown: startUnknown(g.topics) };
     return [
       leaderlessNotice(g.stale),
       ...unreachableNotices(total),
@@ -85,7 +91,7 @@ const offsets = (g, t, onReset) => card("",
     Partition: (p) => p.partition,
     "#Committed": (p) => offset(p.committed),
     "#End": (p) => (p.end < 0 ? muted("unknown") : count(p.end)),
-    "#Unread": (p) => (p.end < 0 && p.committed >= 0 ? muted("unknown") : count(p.lag)),
+    "#Unread": (p) => (p.lag < 0 ? muted("unknown") : count(p.lag)),
     "#Time lag": timeLag,
     Client: (p) => g.members.find((m) => m.id === p.member)?.client_id ?? muted("–"),
   }, undefined, "grid"), partitionsOmitted(t.partitions.length));

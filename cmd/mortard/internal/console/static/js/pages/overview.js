@@ -9,7 +9,7 @@ import { jobLink, notableAgeMs } from "../jobs.js";
 import { leaderlessNotice, live } from "../live.js";
 import { cluster, events, health } from "../monitor.js";
 import { listeners, NodeFigures } from "../nodes.js";
-import { allGroups, due, groupLink, groupState, isQueue } from "./groups.js";
+import { allGroups, due, dueText, groupLink, groupState, isQueue } from "./groups.js";
 import { sizeColumn } from "./topics.js";
 
 /** @import { Cluster, GroupPage, Topic, Visit } from "../types.js" */
@@ -130,7 +130,7 @@ async function rankings(signal) {
     ranking("Groups with the most due", "/groups?sort=due", groupCount, table(groups.filter(due), {
       Group: (g) => h("span", {}, groupLink(g), muted(`${isQueue(g) ? ", a work queue" : ""} on ${g.topic}`)),
       State: groupState,
-      "#Due": (g) => count(due(g)),
+      "#Due": dueText,
     }, idle, "grid")),
   )];
 }

@@ -37,7 +37,7 @@ const maxNamed = 5;
 
 /** @param {KafkaGroup[] | undefined} lagging undefined if they could not be listed */
 function kafkaLosses(lagging) {
-  const named = lagging?.slice(0, maxNamed).map((g) => (g.unreachable
+  const named = lagging?.slice(0, maxNamed).map((g) => (g.unreachable || g.start_unknown
     ? `${g.group} may lose an unknown number of unread messages`
     : `${g.group} will lose up to ${plural(g.lag, "unread message")}`)) ?? [];
   if (lagging && lagging.length > maxNamed) named.push(`${plural(lagging.length - maxNamed, "other group")} will lose fewer`);
