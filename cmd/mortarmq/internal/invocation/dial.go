@@ -17,6 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// maxDialTimeout bounds one attempt to connect. A shorter --timeout replaces it.
+const maxDialTimeout = 5 * time.Second
+
 // RequestContext bounds one request.
 func (inv *Invocation) RequestContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, inv.Timeout)
@@ -39,7 +42,7 @@ func (inv *Invocation) Dial(ctx context.Context) (*client.Client, error) {
 	ctx, cancel := inv.RequestContext(ctx)
 	defer cancel()
 	opts := []client.Option{client.WithLogger(inv.Logger()),
-		client.WithDialTimeout(min(inv.Timeout, 5*time.Second)), client.WithReadPreference(inv.readFrom.value)}
+		client.WithDialTimeout(min(inv.Timeout, maxDialTimeout)), client.WithReadPreference(inv.readFrom.value)}
 	opts = append(opts, client.WithDialer(inv.dialTCP))
 	if inv.clientName != "" {
 		opts = append(opts, client.WithName(inv.clientName))

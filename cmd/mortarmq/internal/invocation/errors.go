@@ -46,7 +46,8 @@ func (inv *Invocation) BrokerError(err error) error {
 		return exit.Unreachablef("%w; check this host's name servers, or raise --timeout", err)
 	case errors.As(err, new(*net.DNSError)):
 		return exit.Unreachablef("%w; check the name in --server or %s, and this host's name servers", err, EnvServer)
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded),
+		errors.Is(err, os.ErrDeadlineExceeded) && inv.Timeout <= maxDialTimeout:
 		return exit.Unreachablef("%w: no response from %s within %v; check --server, or raise --timeout",
 			err, inv.Server, inv.Timeout)
 	case errors.Is(err, os.ErrDeadlineExceeded): // the client's own timeout, which the error states
