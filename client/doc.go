@@ -25,6 +25,8 @@
 // thousands of messages in flight, or [Producer.SendBatch], which costs the least per message. [Producer.Flush] and
 // [Producer.Close] wait for all results, and report failures of SendAsync that the program has not seen.
 //
+// Messages with one key go to one partition, which the topic's [KeyHash] chooses.
+//
 // Batching needs no configuration and adds no delay. A partition's messages that arrive while the connection is busy
 // are sent together, up to 1,024 messages and 64 KiB, or 128 KiB before [Compression].
 //

@@ -59,7 +59,6 @@ func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16,
 }
 
 func init() {
-	clienthook.Murmur2 = murmur2Partition
 	clienthook.FirstPartitionCount = func(ctx context.Context, c any, topic string, current uint16) (uint16, error) {
 		return originalPartitionCount(ctx, c.(*Client), topic, current)
 	}

@@ -90,8 +90,9 @@ func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T
 
 // cachedTopic routes ids and keys to the partitions of a plain or spread topic.
 type cachedTopic struct {
-	client *Client
-	topic  Topic
+	client  *Client
+	topic   Topic
+	keyHash KeyHash
 	// Keys and ids are hashed over these counts. idPartitionCount never changes during a topic's life.
 	keyPartitionCount, idPartitionCount uint16
 
@@ -112,7 +113,12 @@ func lookUpTopicForCache(ctx context.Context, c *Client, name string) (t *cached
 	if t.route == nil {
 		t.topic, t.keyPartitionCount, t.idPartitionCount =
 			t.plainPlacement.topic, t.plainPlacement.topic.Partitions, t.plainPlacement.idPartitionCount
+		t.keyHash = t.plainPlacement.keyHash
 		return t, nil
+	}
+	t.keyHash, err = c.spreadKeyHash(ctx, t.route)
+	if err != nil {
+		return nil, err
 	}
 	t.topic, t.keyPartitionCount, t.idPartitionCount =
 		topicOfRoute(t.route), t.route.KeyPartitions, t.route.KeyPartitions
@@ -141,7 +147,7 @@ func (t *cachedTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 	if len(key) == 0 {
 		return protocol.Route([]byte(id), t.idPartitionCount)
 	}
-	return partitionOfKey(key, t.keyPartitionCount, murmur2)
+	return chooseKeyHash(t.keyHash, murmur2).Partition(key, t.keyPartitionCount)
 }
 
 // partitionsOf returns the partitions in which a message may have been stored, beginning with that of partitionOf. The
@@ -149,18 +155,11 @@ func (t *cachedTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 func (t *cachedTopic) partitionsOf(key []byte, id string, murmur2 bool) []uint16 {
 	partitions := []uint16{t.partitionOf(key, id, murmur2)}
 	for count := t.keyPartitionCount - 1; len(key) > 0 && count >= t.idPartitionCount; count-- {
-		if p := partitionOfKey(key, count, murmur2); !slices.Contains(partitions, p) {
+		if p := chooseKeyHash(t.keyHash, murmur2).Partition(key, count); !slices.Contains(partitions, p) {
 			partitions = append(partitions, p)
 		}
 	}
 	return partitions
-}
-
-func partitionOfKey(key []byte, count uint16, murmur2 bool) uint16 {
-	if murmur2 {
-		return murmur2Partition(key, count)
-	}
-	return protocol.Route(key, count)
 }
 
 // ensurePartition returns t if it has the partition. Otherwise it looks the topic up again, because it may have grown.
@@ -193,7 +192,7 @@ func (t *cachedTopic) withPartition(
 	share, err := t.placements[i].get(ctx, func() (*cachedPlacement, error) {
 		return lookUpPlacementForCache(ctx, inner, t.topic.Name)
 	})
-	if err == nil && share.topic.Partitions != placed.Partitions {
+	if err == nil && (share.topic.Partitions != placed.Partitions || share.keyHash != t.keyHash) {
 		err = &topicReplacedError{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
 	}
 	if err == nil {
@@ -209,6 +208,7 @@ func (t *cachedTopic) withPartition(
 type cachedPlacement struct {
 	client           *Client
 	topic            Topic
+	keyHash          KeyHash
 	incarnation      uint64
 	idPartitionCount uint16
 	onceQueues       []onceQueue // by partition
@@ -216,11 +216,11 @@ type cachedPlacement struct {
 }
 
 func lookUpPlacementForCache(ctx context.Context, c *Client, name string) (*cachedPlacement, error) {
-	topic, err := c.lookUpLocal(ctx, name)
+	topic, hash, err := c.lookUpWithKeyHash(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	s := &cachedPlacement{client: c}
+	s := &cachedPlacement{client: c, keyHash: hash}
 	// Check the count at the leader, because the lookup may have reached a follower that lags.
 	payload, err := c.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
 		var binding topicBinding

@@ -132,8 +132,8 @@ type ProducerOptions struct {
 	// DeliveryTimeout is how long a partition or the connection may keep failing before its publishes in flight fail
 	// with ErrDeliveryTimeout. The default is 2 minutes.
 	DeliveryTimeout time.Duration
-	// Route chooses the partition of each message, a number below `partitions`. The default is protocol.Route for a
-	// message with a key, and round robin otherwise. It is called in the order of the sends with the Producer's lock
+	// Route chooses the partition of each message, a number below `partitions`. By default the topic's KeyHash
+	// decides, or round robin without a key. It is called in the order of the sends with the Producer's lock
 	// held, and must not block. For a keyed message on a spread topic, `partitions` is the topic's KeyPartitions, so
 	// adding partitions does not remap keys. The function may still return any partition of the topic.
 	Route func(key []byte, partitions uint16) uint16
@@ -146,8 +146,8 @@ type ProducerOptions struct {
 	// BatchWindow replaces MaxInFlight while the broker accepts batches. It ranges from MaxInFlight to 32,768. Setting
 	// either option replaces the default window of 2 MiB with a number of messages.
 	BatchWindow int
-	// Murmur2 routes keys as Kafka's Java client and franz-go do, for topics that Kafka producers also write. Route
-	// overrides it.
+	// Murmur2 routes keys with KeyHashMurmur2 even if the topic has another hash. It is for a topic that Kafka
+	// producers write, but that was created without that hash. Route overrides it.
 	Murmur2 bool
 	// FailFast ends a publish with ErrNotStored when a quota or a full disk refuses it, instead of retrying. Those that
 	// wait behind it in its partition fail too. It has no effect with Plain.

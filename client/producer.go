@@ -43,6 +43,7 @@ type Producer struct {
 
 	mu                 sync.Mutex
 	spread             *spreadProducer // nil on a plain topic
+	keyHash            KeyHash         // the topic's
 	closed             bool            // new messages are refused
 	err                error           // why the Producer ended; nil after Close
 	sessions           []*producerSession
@@ -77,7 +78,7 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 		unreportedFailures: new(unreportedFailures)}
 	p.callbacksIdle.L = &p.mu
 	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
-		p.topic, err = c.lookUpLocal(ctx, topic)
+		p.topic, p.keyHash, err = c.lookUpWithKeyHash(ctx, topic)
 		return err
 	})
 	if r != nil {
@@ -408,11 +409,8 @@ func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, er
 		}
 		return p.allPartitions[id], nil
 	}
-	if len(key) > 0 && p.opts.Murmur2 {
-		return p.allPartitions[murmur2Partition(key, partitions)], nil
-	}
 	if len(key) > 0 {
-		return p.allPartitions[protocol.Route(key, partitions)], nil
+		return p.allPartitions[chooseKeyHash(p.keyHash, p.opts.Murmur2).Partition(key, partitions)], nil
 	}
 	if p.spread != nil {
 		return p.balancedPartition(size), nil

@@ -122,7 +122,7 @@ func (p *Producer) balancedPartition(size int) *producerPartition {
 }
 
 // bindPlacement checks that l is connected to the leader of the session's replica group. On the first connection it
-// also looks up the topic's id there. No message is sent to a replica group that fails this check.
+// also looks up the topic's id and key hash there. No message is sent to a replica group that fails this check.
 func (s *producerSession) bindPlacement(l *link.Conn) error {
 	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
 	l.ReadTimeout = min(l.ReadTimeout, s.client.cfg.DialTimeout)
@@ -135,10 +135,11 @@ func (s *producerSession) bindPlacement(l *link.Conn) error {
 	if s.everConnected {
 		return s.client.bindTopic(l, &s.localTopic, &s.binding, false)
 	}
-	var found protocol.DeclareResult
-	result, err := s.client.lookUpOnConn(l, &s.localTopic, protocol.DeclareFlagLookup)
+	var found keyHashLookupResult
+	flags := keyHashLookupFlags(l.BrokerInfo.Features)
+	result, err := s.client.lookUpOnConn(l, &s.localTopic, flags)
 	if err == nil {
-		err = found.Decode(result)
+		err = found.decode(flags, result)
 	}
 	if err == nil {
 		s.localTopic.ID, s.binding = found.TopicID, topicBinding{}
@@ -148,7 +149,13 @@ func (s *producerSession) bindPlacement(l *link.Conn) error {
 		return err
 	}
 	// Check the route again. The lookups were by name, and another topic could have taken the name meanwhile.
-	return s.checkRoute(l)
+	if err := s.checkRoute(l); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.keyHash = found.hash // all shares have the same
+	return nil
 }
 
 // checkRoute returns an error unless l's replica group holds the session's share of the active route. The replica group

@@ -83,9 +83,9 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 	case len(key) == 0:
 		return rand.N(partitions)
 	case o.Murmur2:
-		return murmur2Partition(key, partitions)
+		return KeyHashMurmur2.Partition(key, partitions)
 	default:
-		return protocol.Route(key, partitions)
+		return KeyHashFNV1a.Partition(key, partitions)
 	}
 }
 
@@ -175,13 +175,18 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 		return nil, err
 	}
 	var t Topic
+	var hash KeyHash
 	route, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
-		t, err = c.lookUpLocal(ctx, topic)
+		t, hash, err = c.lookUpWithKeyHash(ctx, topic)
 		return err
 	})
+	if route != nil {
+		hash, err = c.spreadKeyHash(ctx, route)
+	}
 	if err != nil {
 		return nil, err
 	}
+	opts.Murmur2 = chooseKeyHash(hash, opts.Murmur2) == KeyHashMurmur2 // opts is the TxProducer's own copy
 	p := &TxProducer{topic: topic, producerGroup: group}
 	if opts.Check != nil {
 		opts.Check = withCheckLimits(opts.Check)

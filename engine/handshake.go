@@ -12,7 +12,7 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
 	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume | protocol.FeatureRetries | protocol.FeatureKafkaLink |
-	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists
+	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash
 
 // brokerIdentity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
 // it, and any may read it.

@@ -132,7 +132,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 	if partition == protocol.AnyPartition {
 		switch {
 		case len(p.Key) > 0:
-			partition = protocol.Route(p.Key, topic.Partitions)
+			partition = topic.Settings.KeyHash.Partition(p.Key, topic.Partitions)
 		case p.ProducerID != 0:
 			partition = uint16(p.ProducerID % uint64(topic.Partitions))
 		default:

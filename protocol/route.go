@@ -95,7 +95,7 @@ func (r *TopicRoute) Locate(partition int) (share int, local uint16, ok bool) {
 	return 0, 0, false
 }
 
-// KeyPartition returns the global partition of a key.
+// KeyPartition returns the global partition of a key, in a topic with the default KeyHash.
 func (r *TopicRoute) KeyPartition(key []byte) int { return int(Route(key, r.KeyPartitions)) }
 
 // ShareOf returns the index of the share that a replica group holds, or -1.

@@ -30,6 +30,8 @@ type TopicSettings struct {
 	CompactMaxLag *time.Duration
 	// CompactTombstone is how long the tombstone of a deleted key is kept. The default is a day.
 	CompactTombstone *time.Duration
+	// KeyHash maps keys to partitions. The default is client.KeyHashFNV1a. It cannot be changed.
+	KeyHash *client.KeyHash
 	// MaxKeyBytes is the longest key from Kafka producers, from 255, the default, to 65,535. It cannot be lowered.
 	MaxKeyBytes *int
 	// Kafka has the Kafka topic configs by name. Unless it is nil, an update replaces all of them. That includes the
@@ -71,6 +73,7 @@ type topicJSON struct {
 	CompactMinLag    *millis           `json:"compact_min_lag_ms,omitzero"`
 	CompactMaxLag    *millis           `json:"compact_max_lag_ms,omitzero"`
 	CompactTombstone *millis           `json:"compact_tombstone_ms,omitzero"`
+	KeyHash          *client.KeyHash   `json:"key_hash,omitzero"`
 	MaxKeyBytes      *int              `json:"max_key_bytes,omitzero"`
 	Kafka            map[string]string `json:"kafka,omitzero"`
 }
@@ -81,7 +84,7 @@ func (s TopicSettings) MarshalJSON() ([]byte, error) {
 		Retention: (*millis)(s.Retention), RetentionBytes: s.RetentionBytes, RetentionUnread: s.RetentionUnread,
 		Index: s.Index, Compact: s.Compact, CompactMinLag: (*millis)(s.CompactMinLag),
 		CompactMaxLag: (*millis)(s.CompactMaxLag), CompactTombstone: (*millis)(s.CompactTombstone),
-		MaxKeyBytes: s.MaxKeyBytes, Kafka: s.Kafka,
+		KeyHash: s.KeyHash, MaxKeyBytes: s.MaxKeyBytes, Kafka: s.Kafka,
 	}
 	if s.Durability != client.DurabilityTopic {
 		j.Durability = s.Durability.String()
@@ -105,6 +108,7 @@ func (s *TopicSettings) UnmarshalJSON(text []byte) error {
 		RetentionUnread: j.RetentionUnread, Index: j.Index, Compact: j.Compact,
 		CompactMinLag: (*time.Duration)(j.CompactMinLag), CompactMaxLag: (*time.Duration)(j.CompactMaxLag),
 		CompactTombstone: (*time.Duration)(j.CompactTombstone), MaxKeyBytes: j.MaxKeyBytes, Kafka: j.Kafka,
+		KeyHash: j.KeyHash,
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ export interface Connection {
   /** Looks up an existing topic. */
   topic(name: string): Promise<Topic>;
   /** Creates a topic unless it exists. Without `partitions` it uses the existing count or the broker's default. */
-  create(name: string, partitions?: number): Promise<Topic>;
+  create(name: string, partitions?: number, options?: TopicOptions): Promise<Topic>;
   /**
    * Creates a consumer group unless it exists, and resolves to whether it did. It fails with 0x2002 if the group exists
    * with other settings. Without settings, any group will do.
@@ -79,12 +79,22 @@ export interface Topic {
   readonly id: number;
   /** It rises within about 10 s when partitions are added. */
   readonly partitions: number;
+  /** How keys map to partitions. The client follows it. */
+  readonly keyHash: KeyHash;
+}
+
+/** "murmur2" is the hash of Kafka's Java client, and of a topic that a Kafka client creates. */
+export type KeyHash = "fnv1a" | "murmur2";
+
+export interface TopicOptions {
+  /** The default is "fnv1a". It cannot be changed, and "murmur2" needs feature level 7. */
+  keyHash?: KeyHash | undefined;
 }
 
 export interface PublishOptions {
   /** Messages with the same key go to the same partition. At most 255 bytes. */
   key?: Data | undefined;
-  /** Hashes the key as Kafka's Java client does, for topics that Kafka producers also write. */
+  /** Hashes the key as Kafka's Java client does, even if the topic has another `keyHash`. */
   murmur2?: boolean | undefined;
   /** The partition, counted from 0. By default the key decides, and messages without one are spread. */
   partition?: number | undefined;

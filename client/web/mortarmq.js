@@ -35,6 +35,7 @@ var TAKES_NAMES = 1 << 18;
 var REPORTS_LEADERS = 1 << 19;
 var RENEWS_TOKENS = 1 << 22;
 var RESUMES_LEASES = 1 << 23;
+var KEY_HASHES = 1 << 27;
 var JOBS = 1 << 29;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
@@ -458,6 +459,11 @@ function readMsgBatch(r) {
 // src/hashes.js
 var MURMUR_FACTOR = 1540483477;
 var KAFKA_SEED = 2538058380;
+function hashKey(message, { keyHash }) {
+  if (message.murmur2 || keyHash === "murmur2") return murmur2(message.key);
+  if (keyHash === "fnv1a") return fnv1a(message.key);
+  throw new RangeError(`this client does not know the topic's key hash, ${keyHash}: upgrade it`);
+}
 function fnv1a(key) {
   return key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
 }
@@ -493,7 +499,7 @@ function requireJobs(connection, what) {
 async function routeById(connection, topic, message) {
   if (message.partition !== ANY_PARTITION) return;
   if (message.key.length > 0) {
-    message.partition = message.hash(message.key) % topic.partitions;
+    message.partition = hashKey(message, topic) % topic.partitions;
     return;
   }
   message.partition = fnv1a(message.id) % await firstPartitionCount(connection, topic);
@@ -527,7 +533,7 @@ async function cancel(connection, name, target) {
   const m = {
     id: text("id", id, MAX_ID),
     key: bytes("key", key, MAX_KEY),
-    hash: target.murmur2 ? murmur2 : fnv1a,
+    murmur2: Boolean(target.murmur2),
     partition: partition === void 0 ? ANY_PARTITION : within("partition", partition, 0, ANY_PARTITION - 1)
   };
   requireJobs(connection, "cancel");
@@ -535,7 +541,7 @@ async function cancel(connection, name, target) {
     await routeById(connection, topic, m);
     const byKey = partition === void 0 && m.key.length > 0;
     let cancelled, refusal;
-    for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
+    for (const p of byKey ? await partitionsOfKey(connection, topic, hashKey(m, topic)) : [m.partition]) {
       try {
         const result = await connection.request(
           Op.CANCEL,
@@ -717,7 +723,8 @@ var Producer = class {
     }
     this.topic = topic;
     flight = unsettled();
-    const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
+    const sent = flight.map((p) => connection.send(this.name, this.number(p.message, topic), topic));
+    const results = await Promise.allSettled(sent);
     const blocked = /* @__PURE__ */ new Set();
     for (const [i, result] of results.entries()) {
       const p = flight[i];
@@ -822,8 +829,8 @@ var OncePublisher = class {
       const { connection } = this.link;
       const flight = this.nextFlight();
       try {
-        const parts = await this.route(connection, flight);
-        await Promise.all(parts.map((part) => this.send(connection, part)));
+        const { id, parts } = await this.route(connection, flight);
+        await Promise.all(parts.map((part) => this.send(connection, id, part)));
       } catch (err) {
         await this.refused(connection, flight, err);
       }
@@ -850,8 +857,13 @@ var OncePublisher = class {
   async route(connection, flight) {
     if (connection.over) throw connection.cause;
     requireJobs(connection, "the option dedup");
-    await connection.withTopic(this.name, async (topic) => {
-      for (const p of flight) await routeById(connection, topic, p.message);
+    const id = await connection.withTopic(this.name, async (topic) => {
+      for (const p of flight) {
+        if (p.routedIn !== void 0 && p.routedIn !== topic.id) p.message.partition = ANY_PARTITION;
+        if (p.message.partition === ANY_PARTITION) p.routedIn = topic.id;
+        await routeById(connection, topic, p.message);
+      }
+      return topic.id;
     });
     const parts = /* @__PURE__ */ new Map();
     for (const p of flight) {
@@ -861,18 +873,19 @@ var OncePublisher = class {
       if (!parts.has(partition)) parts.set(partition, []);
       parts.get(partition)?.push(p);
     }
-    return [...parts.values()];
+    return { id, parts: [...parts.values()] };
   }
   /**
    * @param {Connection} connection
+   * @param {number} id of the topic for which the messages were routed
    * @param {Pending[]} part messages of one partition
    */
-  async send(connection, part) {
+  async send(connection, id, part) {
     const sentAt = performance.now();
     const messages = part.map(({ message: m }) => pack([[4, m.dedup], [4, m.delay], [8, 0], [4, m.payload.length], m.payload]));
     const { partition } = part[0].message;
     try {
-      const result = await connection.withTopic(this.name, ({ id }) => connection.request(
+      const result = await connection.withTopic(this.name, () => connection.request(
         Op.PUB_ONCE,
         frame(Op.PUB_ONCE, [4, id], [8, UNKNOWN_INCARNATION], [2, partition], [2, part.length], ...messages)
       ));
@@ -958,7 +971,7 @@ var Outgoing = class {
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);
     this.partition = within("partition", partition, 0, ANY_PARTITION);
-    this.hash = options.murmur2 ? murmur2 : fnv1a;
+    this.murmur2 = Boolean(options.murmur2);
     this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
     this.batch = encodeBatch(options.key === void 0 ? null : this.key, value === null ? null : v, options);
     this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
@@ -978,15 +991,16 @@ var Outgoing = class {
    * Fixes the partition.
    * @param {Topic} topic
    */
-  route({ partitions }) {
+  route(topic) {
     if (this.partition === ANY_PARTITION) {
-      this.partition = this.key.length > 0 ? this.hash(this.key) % partitions : Math.floor(Math.random() * partitions);
+      const { partitions } = topic;
+      this.partition = this.key.length > 0 ? hashKey(this, topic) % partitions : Math.floor(Math.random() * partitions);
     }
     return this.partition;
   }
   /** @param {Topic} topic */
   frame(topic) {
-    if (this.hash !== fnv1a) this.route(topic);
+    if (this.murmur2) this.route(topic);
     const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
     const delay = [4, this.delay];
     if (this.batch) return frame(this.op, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, this.route(topic)], ...common, delay, this.payload);
@@ -1477,6 +1491,29 @@ var Subscription = class _Subscription {
   }
 };
 
+// src/topics.js
+async function createTopic(connection, name, partitions, { keyHash, ...unknown }) {
+  const [stray] = Object.keys(unknown);
+  if (stray) throw new TypeError(`a topic has no option ${stray}: use keyHash`);
+  within("number of partitions", partitions, 0, 65535);
+  if (keyHash === void 0) return declareTopic(connection, name, partitions, 0);
+  const settings = bytes("list of settings", JSON.stringify({ key_hash: keyHash }), 65535);
+  return declareTopic(connection, name, partitions, Declare.SETTINGS, [2, settings.length], settings);
+}
+async function lookUpTopic(connection, name) {
+  const describe = connection.features & KEY_HASHES ? Declare.DESCRIBE : 0;
+  const result = await declareTopic(connection, name, 0, LOOKUP | describe);
+  const topic = { id: result.u16(), partitions: result.u16() };
+  if (!describe) return { ...topic, keyHash: "fnv1a" };
+  result.u8();
+  const settings = JSON.parse(decoder.decode(result.take(result.u16())));
+  return { ...topic, keyHash: settings.key_hash ?? "fnv1a" };
+}
+function declareTopic(connection, name, partitions, flags, ...tail) {
+  const n = bytes("topic name", name, MAX_KEY);
+  return connection.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags], ...tail));
+}
+
 // src/connection.js
 var RECOUNT = 1e4;
 var Queue = class {
@@ -1541,13 +1578,13 @@ var Connection = class {
     this.lookEvery(BEAT);
   }
   /**
-   * topic returns { id, partitions } of a topic that exists.
+   * topic describes a topic that exists.
    * @param {string} name
    */
   topic(name) {
     let t = this.topics.get(name);
     if (!t) {
-      t = this.declare(name, 0, LOOKUP);
+      t = lookUpTopic(this, name);
       this.topics.set(name, t);
       t.catch(() => this.forget(name, t));
     }
@@ -1573,9 +1610,11 @@ var Connection = class {
   /**
    * create makes a topic; one that exists with as many partitions is left as it is. 0: as many as it has, or the broker's default.
    * @param {string} name
+   * @param {TopicOptions} [options]
    */
-  async create(name, partitions = 0) {
-    const t = await this.declare(name, within("number of partitions", partitions, 0, 65535), 0);
+  async create(name, partitions = 0, options = {}) {
+    await createTopic(this, name, partitions, options);
+    const t = await lookUpTopic(this, name);
     this.topics.set(name, Promise.resolve(t));
     return t;
   }
@@ -1589,7 +1628,7 @@ var Connection = class {
   }
   // leads throws what the broker answers unless it leads and has a majority.
   async leads() {
-    await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
+    await declareTopic(this, NO_TOPIC, 0, LOOKUP).catch((err) => {
       if (err.code !== UNKNOWN_TOPIC) throw err;
     });
   }
@@ -1607,16 +1646,6 @@ var Connection = class {
       }
     }
     this.doubting = false;
-  }
-  /**
-   * @param {string} name
-   * @param {number} partitions
-   * @param {number} flags
-   */
-  async declare(name, partitions, flags) {
-    const n = bytes("topic name", name, MAX_KEY);
-    const r = await this.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags]));
-    return { id: r.u16(), partitions: r.u16() };
   }
   /**
    * @param {string} topic
@@ -1649,12 +1678,14 @@ var Connection = class {
   /**
    * @param {string} topic
    * @param {Outgoing} message
+   * @param {Topic} [routedIn] the topic in which its partition was chosen. It is not sent to a successor of that one.
    */
-  async send(topic, message) {
+  async send(topic, message, routedIn) {
     if (message.batch && this.version < 2) {
       throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
     }
-    return { sequence: (await this.withTopic(topic, (t) => this.request(message.op, message.frame(t)))).u64() };
+    const result = await this.withTopic(topic, (t) => this.request(message.op, message.frame(routedIn ?? t)));
+    return { sequence: result.u64() };
   }
   /**
    * Looks up a topic for a call that needs its id.
@@ -2484,9 +2515,10 @@ var Session = class {
   /**
    * @param {string} name
    * @param {number} [partitions]
+   * @param {TopicOptions} [options]
    */
-  create(name, partitions) {
-    return this.retry((c) => c.create(name, partitions));
+  create(name, partitions, options) {
+    return this.retry((c) => c.create(name, partitions, options));
   }
   /**
    * @param {string} topic

@@ -98,7 +98,8 @@ Columns: result (created or existed), partitions, shares.`,
 	f.IntVar(&want.Placement.Partitions, "partitions", 0, "number of partitions over all groups (default: 4 for each group)")
 	f.IntVar(&want.Placement.Spread, "spread", 0, "use this many groups: those that are up and hold the fewest partitions")
 	f.StringSliceVar(&want.Placement.Groups, "groups", nil, "use the groups with these `names`, comma-separated, and wait for any that is down")
-	f.StringVar(&settings, "settings", "", "the topic's settings as a `JSON` object, with keys such as durability, retention_ms, retention_bytes and index")
+	f.StringVar(&settings, "settings", "", "the topic's settings as a `JSON` object, "+
+		"with keys such as durability, retention_ms, retention_bytes, index and key_hash")
 	c.MarkFlagsMutuallyExclusive("spread", "groups")
 	c.PreRunE = func(_ *cobra.Command, args []string) error {
 		want.Name = args[0]

@@ -133,7 +133,7 @@ func (t *declaredTopic) parse(text json.RawMessage) (groups jsonObject, err erro
 	delete(object, "groups")
 	var flags topicSettingsFlags
 	c := &cobra.Command{}
-	flags.add(c)
+	flags.addForCreate(c)
 	c.Flags().Uint16Var(&t.partitions, "partitions", 0, "")
 	if err := setFlags(c.Flags(), object); err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ Columns: result (created, existed or mismatch), topic_id.`,
 	}
 	c.Flags().IntVarP(&partitions, "partitions", "p", 0,
 		"number of partitions, which can only be raised later (default: the broker's setting)")
-	settings.add(c)
+	settings.addForCreate(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if partitions < 0 || partitions > invocation.MaxPartitions {
 			return exit.Usagef("--partitions is %d: use 1 to %d, or 0 for the broker's default",

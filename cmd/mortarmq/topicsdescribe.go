@@ -30,6 +30,7 @@ type topicDetail struct {
 	RetentionBytes  uint64               `json:"retention_bytes,omitempty"`
 	RetentionUnread string               `json:"retention_unread,omitempty"`
 	Index           bool                 `json:"index,omitempty"`
+	KeyHash         string               `json:"key_hash,omitempty"`
 	MaxKeyBytes     uint16               `json:"max_key_bytes,omitempty"`
 	Kafka           map[string]string    `json:"kafka,omitempty"`
 	Compaction      *stat.Compaction     `json:"compaction,omitempty"`
@@ -57,7 +58,7 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch, Import: t.Import,
 		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds, Compaction: t.Compaction,
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
-		DedupIDs: t.DedupIDs,
+		DedupIDs: t.DedupIDs, KeyHash: t.KeyHash,
 	}
 	d.Messages, d.DiskBytes = sizeOf(t, true)
 	for _, p := range t.PartitionStats {
@@ -129,6 +130,7 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   index                                                    true, if the topic is indexed
   compact                                                  true or false, if the topic is or was compacted
   compacted_messages, compacted_bytes, uncompacted_bytes   likewise followed by the value
+  key_hash                                                 followed by the value, unless it is fnv1a
   max_key_bytes                                            followed by the value, if it is above 255
   import                                                   copying or finished, if the topic came from Kafka
   import_cluster_id, import_topic_id                       likewise followed by the source's id
@@ -214,6 +216,9 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 		fmt.Fprintf(&b, "dedup_ids\t%d\n", t.DedupIDs)
 	}
 	describeCompaction(inv, &b, t.Compaction)
+	if t.KeyHash != "" {
+		fmt.Fprintf(&b, "key_hash\t%s\n", t.KeyHash)
+	}
 	if t.MaxKeyBytes > 0 {
 		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
 	}

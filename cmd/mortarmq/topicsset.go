@@ -22,6 +22,7 @@ import (
 // topicSettingsFlags are a topic's settings as flags.
 type topicSettingsFlags struct {
 	durability, retention, unread string
+	keyHash                       string
 	bytes                         uint64
 	index                         bool
 	maxKey                        uint16
@@ -47,6 +48,14 @@ func (s *topicSettingsFlags) add(c *cobra.Command) {
 	cli.Keywords(c, "retention-unread", "keep", "delete")
 }
 
+// addForCreate is add, with the settings that cannot change later.
+func (s *topicSettingsFlags) addForCreate(c *cobra.Command) {
+	s.add(c)
+	c.Flags().StringVar(&s.keyHash, "key-hash", "", "how producers map keys to partitions: fnv1a, the default, "+
+		"or murmur2, as Kafka's Java client does; it cannot be changed")
+	cli.Keywords(c, "key-hash", "fnv1a", "murmur2")
+}
+
 // named returns the settings that were given. The broker checks them.
 func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSettings, error) {
 	settings := clientadmin.TopicSettings{
@@ -60,6 +69,12 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 		settings.Durability, err = messages.ParseDurability(s.durability)
 		if err != nil {
 			return nil, err
+		}
+	}
+	if f.Changed("key-hash") {
+		settings.KeyHash = new(client.KeyHash)
+		if settings.KeyHash.UnmarshalText([]byte(s.keyHash)) != nil {
+			return nil, exit.Usagef("--key-hash is %q: use fnv1a or murmur2", s.keyHash)
 		}
 	}
 	if len(s.kafka) > 0 {

@@ -141,7 +141,8 @@ func (c *catalog) declare(d *declareRequest) error {
 	case d.hasFlag(protocol.DeclareFlagDescribe):
 		d.respondWithSettings(t, t.Settings.AppendJSON(nil))
 	default:
-		d.respond(t, true, t.CheckSameTopic(d.partitionCount, d.settings))
+		d.respond(t, true, cmp.Or(t.CheckSameKeyHash(d.settings, d.namedSettings),
+			t.CheckSameTopic(d.partitionCount, d.settings)))
 	}
 	return nil
 }

@@ -49,6 +49,9 @@ func (f *featureGate) require(need feature.Feature) error {
 
 // checkTopicSettings returns an error if s uses a feature that the finalized feature level lacks. s may be nil.
 func (f *featureGate) checkTopicSettings(s *metadata.TopicSettings) error {
+	if s != nil && s.KeyHash != protocol.KeyHashFNV1a {
+		return f.require(feature.KeyHash)
+	}
 	if s != nil && s.Import.Imported() {
 		return f.require(feature.Import)
 	}

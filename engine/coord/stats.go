@@ -91,6 +91,8 @@ type TopicStats struct {
 	Retention metadata.Retention
 	// Index reports whether the topic has an index by key and message id.
 	Index bool
+	// KeyHash is the setting key_hash, or "" for the default.
+	KeyHash string
 	// MaxKeyBytes is the topic's limit on the size of a key. It is 0 unless the topic allows keys longer than
 	// protocol.MaxKeyLen.
 	MaxKeyBytes uint16

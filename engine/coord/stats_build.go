@@ -119,7 +119,8 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 		ID: t.ID, Incarnation: b.meta.Incarnations().Of(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active",
 		CreatedEpoch: t.CreatedEpoch, Durability: t.Settings.EffectiveDurability().String(),
 		Retention: b.retention.limitsOf(t), RetentionHolds: b.retention.groupHolds.byTopic[t.Name],
-		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka,
+		KeyHash: t.Settings.KeyHashText(),
+		Index:   t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka,
 		Import: t.Settings.Import, Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
 	}
 	if ts.Route != nil {

@@ -94,6 +94,9 @@ func (t *Topic) CheckChange(s TopicSettings) error {
 	if was := t.Settings.KeyLimit(); s.KeyLimit() < was {
 		return fmt.Errorf("max_key_bytes of topic %q is %d and cannot be lowered, because such keys may be stored: %w", t.Name, was, protocol.CodeInvalidTopic)
 	}
+	if err := t.checkKeyHash(s.KeyHash, protocol.CodeInvalidTopic); err != nil {
+		return err
+	}
 	if _, err := s.storedForm(); err != nil {
 		return fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}

@@ -21,6 +21,8 @@ type TopicSettings struct {
 	Retention Retention
 	// Index makes the broker index the topic's messages by key and by message id.
 	Index bool
+	// KeyHash maps keys to partitions. It never changes.
+	KeyHash protocol.KeyHash
 	// MaxKeyBytes is 0 unless the topic allows keys above protocol.MaxKeyLen; see KeyLimit.
 	MaxKeyBytes uint16
 	Kafka       KafkaConfigs
@@ -72,6 +74,7 @@ type topicSettingsJSON struct {
 	Import          *importJSON       `json:"import,omitempty"`
 	Index           bool              `json:"index,omitempty"`
 	Kafka           map[string]string `json:"kafka,omitempty"`
+	KeyHash         string            `json:"key_hash,omitempty"`
 	MaxKeyBytes     int               `json:"max_key_bytes,omitempty"`
 	RetentionBytes  uint64            `json:"retention_bytes,omitempty"`
 	RetentionMs     uint64            `json:"retention_ms,omitempty"`
@@ -80,7 +83,7 @@ type topicSettingsJSON struct {
 
 var topicSettingKeys = []string{
 	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
-	"durability", importSettingKey, "index", "kafka", "max_key_bytes",
+	"durability", importSettingKey, "index", "kafka", "key_hash", "max_key_bytes",
 	"retention_bytes", "retention_ms", "retention_unread",
 }
 
@@ -126,13 +129,15 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	s.Retention = Retention{
 		Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == retentionUnreadDelete,
 	}
-	if err := cmp.Or(j.checkRetention(), s.fillKafkaFromJSON(&j), s.fillImportFromJSON(j.Import)); err != nil {
+	err = cmp.Or(j.checkRetention(), s.fillKafkaFromJSON(&j), s.fillImportFromJSON(j.Import),
+		s.fillKeyHashFromJSON(j.KeyHash))
+	if err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return s, nil
 }
 
-// Inherit returns s with the index, import, compaction, key size and Kafka settings taken from current, unless the
+// Inherit returns s with the index, import, compaction, key and Kafka settings taken from current, unless the
 // request sets them. The parameter `named` lists what the request sets. GroupSettings.Inherit explains why.
 func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings {
 	if named["index"] == nil {
@@ -140,6 +145,9 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	}
 	if named[importSettingKey] == nil {
 		s.Import = current.Import
+	}
+	if named["key_hash"] == nil {
+		s.KeyHash = current.KeyHash
 	}
 	if named["compact"] == nil {
 		s.Compaction = current.Compaction
@@ -184,6 +192,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 		j.Durability = d.String()
 	}
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
+	j.KeyHash = s.KeyHashText()
 	j.compactionJSON, j.Import = s.Compaction.toJSON(), s.Import.toJSON()
 	if s.Retention.Unread {
 		j.RetentionUnread = retentionUnreadDelete

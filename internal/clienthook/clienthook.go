@@ -29,9 +29,6 @@ var DetachLease func(batch, message any, left time.Duration, token protocol.Leas
 // Settle sends a SETTLE request through a *client.Client. It sets the request's topic.
 var Settle func(ctx context.Context, client any, topic string, m protocol.Settle) error
 
-// Murmur2 is the hash of client.ProducerOptions.Murmur2.
-var Murmur2 func(key []byte, partitions uint16) uint16
-
 // FirstPartitionCount asks through a *client.Client with how many partitions a topic was created that has current now.
 var FirstPartitionCount func(ctx context.Context, client any, topic string, current uint16) (uint16, error)
 

@@ -11,9 +11,9 @@
 // # Creating a topic
 //
 // Send CreateTopics (version 5 or later) with a [Source] in the topic's Tag. The topic starts in the state [Copying].
-// Like every topic that Kafka clients create, it has max_key_bytes 65,535. Configs take effect at once, so leave out
-// retention and compaction; ValidateOnly checks them. CreatePartitions and DeleteTopics work as usual. Below feature
-// level 5 the error is [ErrNotCopying].
+// Like every topic that Kafka clients create, it has max_key_bytes 65,535, and from feature level 7 key_hash murmur2.
+// Configs take effect at once, so leave out retention and compaction; ValidateOnly checks them. CreatePartitions and
+// DeleteTopics work as usual. Below feature level 5 the error is [ErrNotCopying].
 //
 // # Appending
 //

@@ -15,6 +15,7 @@ type Topic struct {
 	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
 	RetentionUnread string `json:"retention_unread,omitempty"` // keep or delete, where there is a limit
 	Index           bool   `json:"index,omitempty"`
+	KeyHash         string `json:"key_hash,omitempty"` // missing for fnv1a
 	MaxKeyBytes     uint16 `json:"max_key_bytes,omitempty"`
 	Produced        uint64 `json:"produced"`
 	Bytes           uint64 `json:"bytes"`

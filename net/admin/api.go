@@ -55,7 +55,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
 		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t), Messages: t.Messages, DiskBytes: t.DiskBytes,
-		DedupIDs: t.DedupIDs,
+		DedupIDs: t.DedupIDs, KeyHash: t.KeyHash,
 	}
 	if t.Kafka != "" {
 		v.Kafka = t.Kafka.Map()

@@ -33,10 +33,10 @@ func (g *twoGroups) checkAdoption(topic string) (*kafkahome.TopicUsers, error) {
 
 // adoptAndExtend gives a plain topic the partitions 2 to 4, in the controller's steps.
 func (g *twoGroups) adoptAndExtend(topic string) {
-	r := g.adoptionOf(topic)
+	r, settings := g.adoptionOf(topic), must(g.home.client().TopicSettings(g.home.ctx(), topic))
 	linkCall[[]byte](g, 0, protocol.KafkaLinkAdopt, r.Append(nil))
 	r.Epoch, r.Shares = 2, g.route.Shares
-	g.secondary.setRoute(*r)
+	g.secondary.setRouteWithSettings(*r, settings)
 	g.extendGroups(topic)
 	g.home.setRoute(*r)
 }
@@ -135,7 +135,7 @@ func TestAdoption_NativeProducersAndReadersContinue(t *testing.T) {
 			seen, lastOfKey := map[int]bool{}, -1
 			for m := first; ; m = must(reader.Next(ctx)) {
 				n, keyed := must(strconv.Atoi(string(m.Value))), len(m.Key) > 0
-				if seen[n] || (keyed && (n < lastOfKey || m.Partition != protocol.Route(m.Key, 2))) {
+				if seen[n] || (keyed && (n < lastOfKey || m.Partition != client.KeyHashMurmur2.Partition(m.Key, 2))) {
 					t.Fatalf("message %d in partition %d is repeated or out of place", n, m.Partition)
 				}
 				if keyed {

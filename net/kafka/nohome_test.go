@@ -23,9 +23,14 @@ const noHomeTranscript = "testdata/nohome.txt"
 // setRoute stores a route as the controller would.
 func (b *testBroker) setRoute(r protocol.TopicRoute) {
 	b.t.Helper()
+	b.setRouteWithSettings(r, nil)
+}
+
+func (b *testBroker) setRouteWithSettings(r protocol.TopicRoute, settings []byte) {
+	b.t.Helper()
 	c := must(client.Dial(b.ctx(), b.native.Addr().String(), client.WithLocalShares([16]byte{})))
 	defer c.Close()
-	if err := c.SetRoute(b.ctx(), r, nil); err != nil {
+	if err := c.SetRoute(b.ctx(), r, settings); err != nil {
 		b.t.Fatal(err)
 	}
 }

@@ -188,6 +188,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 		return nil, r
 	}
 	settings = c.applyCleanupPolicy(metadata.TopicSettings{}, settings)
+	settings.KeyHash = newTopicKeyHash(c.View.Registry)
 	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {
 		return t, refusal{}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -27,4 +29,13 @@ func TestMurmur2_RoutesLikeTheGoClient(t *testing.T) {
 	}
 	check(t, p.Close(ctx))
 	runScript(t, "murmur2.mjs", wsURL(d), strconv.Itoa(keys))
+}
+
+func TestKeyHash_RoutesLikeAKafkaProducer(t *testing.T) {
+	t.Parallel()
+	args, kafka := []string{wsURL(startBroker(t))}, kgo.StickyKeyPartitioner(nil).ForTopic("keys")
+	for i := range 20 {
+		args = append(args, strconv.Itoa(kafka.Partition(&kgo.Record{Key: fmt.Append(nil, "key-", i)}, 7)))
+	}
+	runScript(t, "keyhash.mjs", args...)
 }

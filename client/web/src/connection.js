@@ -7,13 +7,14 @@ import { OncePublisher } from "./once.js";
 import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
+import { createTopic, declareTopic, lookUpTopic } from "./topics.js";
 import {
   ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, FENCED_TEXT,
-  GROWS_TOPICS, JOBS, LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME,
+  GROWS_TOPICS, JOBS, LEASES, LOOKUP, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME,
   RESUMES_LEASES, REVOKE, Reader, SHARED, SHARED_GROUP, SILENT, STREAM, TELLS_LEASES, UNKNOWN_GROUP,
-  UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, codeOf, decoder, frame,
 } from "./wire.js";
-/** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
+/** @import { CancelTarget, RunningOptions, TopicOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Leadership } from "./leadership.js" */
 /** @import { Field } from "./wire.js" */
@@ -96,13 +97,13 @@ export class Connection {
   }
 
   /**
-   * topic returns { id, partitions } of a topic that exists.
+   * topic describes a topic that exists.
    * @param {string} name
    */
   topic(name) {
     let t = this.topics.get(name);
     if (!t) { // all who ask before there is an answer get the same one, and go on in their order
-      t = this.declare(name, 0, LOOKUP);
+      t = lookUpTopic(this, name);
       this.topics.set(name, t);
       t.catch(() => this.forget(name, t));
     }
@@ -131,9 +132,11 @@ export class Connection {
   /**
    * create makes a topic; one that exists with as many partitions is left as it is. 0: as many as it has, or the broker's default.
    * @param {string} name
+   * @param {TopicOptions} [options]
    */
-  async create(name, partitions = 0) {
-    const t = await this.declare(name, within("number of partitions", partitions, 0, 0xffff), 0);
+  async create(name, partitions = 0, options = {}) {
+    await createTopic(this, name, partitions, options);
+    const t = await lookUpTopic(this, name);
     this.topics.set(name, Promise.resolve(t));
     return t;
   }
@@ -147,7 +150,7 @@ export class Connection {
 
   // leads throws what the broker answers unless it leads and has a majority.
   async leads() {
-    await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
+    await declareTopic(this, NO_TOPIC, 0, LOOKUP).catch((err) => {
       if (err.code !== UNKNOWN_TOPIC) throw err;
     });
   }
@@ -168,17 +171,6 @@ export class Connection {
       }
     }
     this.doubting = false;
-  }
-
-  /**
-   * @param {string} name
-   * @param {number} partitions
-   * @param {number} flags
-   */
-  async declare(name, partitions, flags) {
-    const n = bytes("topic name", name, MAX_KEY);
-    const r = await this.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags]));
-    return { id: r.u16(), partitions: r.u16() };
   }
 
   /**
@@ -211,12 +203,14 @@ export class Connection {
   /**
    * @param {string} topic
    * @param {Outgoing} message
+   * @param {Topic} [routedIn] the topic in which its partition was chosen. It is not sent to a successor of that one.
    */
-  async send(topic, message) {
+  async send(topic, message, routedIn) {
     if (message.batch && this.version < 2) {
       throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
     }
-    return { sequence: (await this.withTopic(topic, (t) => this.request(message.op, message.frame(t)))).u64() };
+    const result = await this.withTopic(topic, (t) => this.request(message.op, message.frame(routedIn ?? t)));
+    return { sequence: result.u64() };
   }
 
   /**

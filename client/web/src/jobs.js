@@ -1,7 +1,7 @@
 // Routes ids, cancels messages and lists running jobs.
 
 import { text } from "./batch.js";
-import { fnv1a, murmur2 } from "./hashes.js";
+import { fnv1a, hashKey } from "./hashes.js";
 import {
   ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, MESSAGE_FINISHED, Op, UNKNOWN_INCARNATION,
   UNKNOWN_MESSAGE, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
@@ -31,12 +31,12 @@ export function requireJobs(connection, what) {
  * Sets a message's partition, unless it has one, to where every client looks for its id.
  * @param {Connection} connection
  * @param {Topic} topic
- * @param {{ partition: number, id: Uint8Array, key: Uint8Array, hash: typeof fnv1a }} message
+ * @param {{ partition: number, id: Uint8Array, key: Uint8Array, murmur2: boolean }} message
  */
 export async function routeById(connection, topic, message) {
   if (message.partition !== ANY_PARTITION) return;
   if (message.key.length > 0) {
-    message.partition = message.hash(message.key) % topic.partitions;
+    message.partition = hashKey(message, topic) % topic.partitions;
     return;
   }
   message.partition = fnv1a(message.id) % await firstPartitionCount(connection, topic);
@@ -89,7 +89,7 @@ export async function cancel(connection, name, target) {
   }
   const at = sequence === undefined ? 0 : checkSequence(sequence);
   const m = {
-    id: text("id", id, MAX_ID), key: bytes("key", key, MAX_KEY), hash: target.murmur2 ? murmur2 : fnv1a,
+    id: text("id", id, MAX_ID), key: bytes("key", key, MAX_KEY), murmur2: Boolean(target.murmur2),
     partition: partition === undefined ? ANY_PARTITION : within("partition", partition, 0, ANY_PARTITION - 1),
   };
   requireJobs(connection, "cancel");
@@ -98,7 +98,7 @@ export async function cancel(connection, name, target) {
     const byKey = partition === undefined && m.key.length > 0;
     // A repeat after the topic has grown may have stored a second copy, so every partition is asked.
     let cancelled, refusal;
-    for (const p of byKey ? await partitionsOfKey(connection, topic, m.hash(m.key)) : [m.partition]) {
+    for (const p of byKey ? await partitionsOfKey(connection, topic, hashKey(m, topic)) : [m.partition]) {
       try {
         const result = await connection.request(Op.CANCEL,
           frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, p], [8, at], [1, m.id.length], m.id));

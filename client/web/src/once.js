@@ -4,7 +4,8 @@ import { requireJobs, routeById } from "./jobs.js";
 import { checkPending } from "./producer.js";
 import { after } from "./timers.js";
 import {
-  BrokerError, ConnectionError, MAX_ONCE_BYTES, Op, QUOTA_EXCEEDED, UNKNOWN_INCARNATION, frame, mayBeStored, pack,
+  ANY_PARTITION, BrokerError, ConnectionError, MAX_ONCE_BYTES, Op, QUOTA_EXCEEDED, UNKNOWN_INCARNATION, frame,
+  mayBeStored, pack,
 } from "./wire.js";
 /** @import { PublishResult } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -31,6 +32,7 @@ const TABLE_FULL_TEXT = "the broker holds too many ids, including those of delay
  * @property {(err: unknown) => void} reject
  * @property {() => void} [stopTimer]
  * @property {number} [uncertainSince] the start of the first attempt that may have stored it
+ * @property {number} [routedIn] the id of the topic in which the client has chosen its partition
  * @property {boolean} [alone] it shares no request, because one that it shared was refused
  */
 
@@ -75,8 +77,8 @@ export class OncePublisher {
       const { connection } = this.link;
       const flight = this.nextFlight();
       try {
-        const parts = await this.route(connection, flight);
-        await Promise.all(parts.map((part) => this.send(connection, part)));
+        const { id, parts } = await this.route(connection, flight);
+        await Promise.all(parts.map((part) => this.send(connection, id, part)));
       } catch (err) {
         await this.refused(connection, flight, err);
       }
@@ -105,8 +107,14 @@ export class OncePublisher {
   async route(connection, flight) {
     if (connection.over) throw connection.cause;
     requireJobs(connection, "the option dedup");
-    await connection.withTopic(this.name, async (topic) => {
-      for (const p of flight) await routeById(connection, topic, p.message);
+    const id = await connection.withTopic(this.name, async (topic) => {
+      for (const p of flight) {
+        // A recreated topic may have another hash or partition count.
+        if (p.routedIn !== undefined && p.routedIn !== topic.id) p.message.partition = ANY_PARTITION;
+        if (p.message.partition === ANY_PARTITION) p.routedIn = topic.id;
+        await routeById(connection, topic, p.message);
+      }
+      return topic.id;
     });
     /** @type {Map<number, Pending[]>} */
     const parts = new Map();
@@ -118,20 +126,21 @@ export class OncePublisher {
       if (!parts.has(partition)) parts.set(partition, []);
       parts.get(partition)?.push(p);
     }
-    return [...parts.values()];
+    return { id, parts: [...parts.values()] };
   }
 
   /**
    * @param {Connection} connection
+   * @param {number} id of the topic for which the messages were routed
    * @param {Pending[]} part messages of one partition
    */
-  async send(connection, part) {
+  async send(connection, id, part) {
     const sentAt = performance.now();
     const messages = part.map(({ message: m }) =>
       pack([[4, m.dedup], [4, m.delay], [8, 0], [4, m.payload.length], m.payload]));
     const { partition } = part[0].message;
     try {
-      const result = await connection.withTopic(this.name, ({ id }) => connection.request(Op.PUB_ONCE,
+      const result = await connection.withTopic(this.name, () => connection.request(Op.PUB_ONCE,
         frame(Op.PUB_ONCE, [4, id], [8, UNKNOWN_INCARNATION], [2, partition], [2, part.length], ...messages)));
       this.settle(part, result);
     } catch (err) {

@@ -1,7 +1,7 @@
 // Validates, routes and encodes a message to publish.
 
 import { encodeBatch } from "./batch.js";
-import { fnv1a, murmur2 } from "./hashes.js";
+import { hashKey } from "./hashes.js";
 import {
   ANY_PARTITION, DELAY, MAX_DEDUP, MAX_DELAY, MAX_ID, MAX_KEY, MAX_ONCE_BYTES, MAX_VALUE, MIN_DEDUP, Op,
   UNKNOWN_INCARNATION, bytes, frame, within,
@@ -21,7 +21,7 @@ export class Outgoing {
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);
     this.partition = within("partition", partition, 0, ANY_PARTITION);
-    this.hash = options.murmur2 ? murmur2 : fnv1a;
+    this.murmur2 = Boolean(options.murmur2);
     this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
     this.batch = encodeBatch(options.key === undefined ? null : this.key, value === null ? null : v, options);
     this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
@@ -43,16 +43,17 @@ export class Outgoing {
    * Fixes the partition.
    * @param {Topic} topic
    */
-  route({ partitions }) {
+  route(topic) {
     if (this.partition === ANY_PARTITION) {
-      this.partition = this.key.length > 0 ? this.hash(this.key) % partitions : Math.floor(Math.random() * partitions);
+      const { partitions } = topic;
+      this.partition = this.key.length > 0 ? hashKey(this, topic) % partitions : Math.floor(Math.random() * partitions);
     }
     return this.partition;
   }
 
   /** @param {Topic} topic */
   frame(topic) {
-    if (this.hash !== fnv1a) this.route(topic); // the broker knows no other hash
+    if (this.murmur2) this.route(topic); // the broker would use the topic's hash
     /** @type {Field[]} */
     const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
     /** @type {Field} */

@@ -113,7 +113,8 @@ export class Producer {
     this.topic = topic;
 
     flight = unsettled();
-    const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
+    const sent = flight.map((p) => connection.send(this.name, this.number(p.message, topic), topic));
+    const results = await Promise.allSettled(sent);
     const blocked = new Set(); // partitions with an earlier message to resend
     for (const [i, result] of results.entries()) {
       const p = flight[i];

@@ -6,7 +6,7 @@ import { Producer } from "./producer.js";
 import { Subscription } from "./subscription.js";
 import { RETRY, sleep } from "./timers.js";
 import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
-/** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
+/** @import { CancelTarget, RunningOptions, TopicOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Connection } from "./connection.js" */
@@ -47,8 +47,9 @@ export class Session {
   /**
    * @param {string} name
    * @param {number} [partitions]
+   * @param {TopicOptions} [options]
    */
-  create(name, partitions) { return this.retry((c) => c.create(name, partitions)); }
+  create(name, partitions, options) { return this.retry((c) => c.create(name, partitions, options)); }
 
   /**
    * @param {string} topic

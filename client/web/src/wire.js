@@ -13,6 +13,7 @@ export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
 export const REPORTS_LEADERS = 1 << 19; // feature bit: WATCH, and a leadership in the result of CONNECT
 export const RENEWS_TOKENS = 1 << 22; // feature bit: the token expires, and REAUTH renews it
 export const RESUMES_LEASES = 1 << 23; // feature bit: RESUME and RESUME_LEASE
+export const KEY_HASHES = 1 << 27; // feature bit: topics may have the setting key_hash
 export const JOBS = 1 << 29; // feature bit: PUB_ONCE, CANCEL, running jobs and SILENT
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;

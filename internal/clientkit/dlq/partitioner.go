@@ -15,9 +15,9 @@ import (
 )
 
 // When partitions are added, producers hash a key over the new count. A redriven message has to follow its key there,
-// or it would run beside the key's newer messages instead of after them. Nothing records which hash function the
-// producers use, or when the topic grew, so the redrive infers both from the added partitions. A message's own
-// partition is no evidence, because some hash often matches it by chance.
+// or it would run beside the key's newer messages instead of after them. Producers may ignore the topic's hash, and
+// nothing records when the topic grew, so the redrive infers both from the added partitions. A message's own partition
+// is no evidence, because some hash often matches it by chance.
 
 const (
 	// The sample has up to maxSampled messages from each of the last maxSampledPartitions added partitions. It takes no
@@ -33,7 +33,7 @@ type keyHash func(key []byte, partitions uint16) uint16
 
 // knownHashes returns the default hash functions of our clients, of Kafka's Java client and of librdkafka.
 func knownHashes() []keyHash {
-	return []keyHash{protocol.Route, clienthook.Murmur2, func(key []byte, partitions uint16) uint16 {
+	return []keyHash{protocol.Route, client.KeyHashMurmur2.Partition, func(key []byte, partitions uint16) uint16 {
 		return uint16(crc32.ChecksumIEEE(key) % uint32(partitions))
 	}}
 }
@@ -97,16 +97,29 @@ func newPartitioner(ctx context.Context, c *client.Client, t client.Topic) (part
 	if err != nil || first == t.Partitions {
 		return partitioner{}, err
 	}
+	declared, err := c.KeyHash(ctx, t.Name)
+	if err != nil {
+		return partitioner{}, err
+	}
 	s := sample{partitions: map[string]uint16{}}
 	for i := range min(t.Partitions-first, maxSampledPartitions) {
 		if err = s.read(ctx, c, t, t.Partitions-1-i); err != nil || len(s.partitions) >= enoughKeys {
 			break
 		}
 	}
-	if errors.Is(err, client.ErrAccessDenied) { // without the consume grant, the redrive warns and moves nothing
+	if errors.Is(err, client.ErrAccessDenied) { // without the consume grant there is no sample
 		err = nil
 	}
-	return inferPartitioner(first, t.Partitions, s), err
+	return inferPartitioner(first, t.Partitions, s).trusting(declared, s), err
+}
+
+// trusting returns p with only the topic's hash, unless the sample contradicts that. The default hash is no evidence,
+// because older topics have it whoever writes them.
+func (p partitioner) trusting(declared client.KeyHash, s sample) partitioner {
+	if declared != client.KeyHashFNV1a && (len(s.partitions) == 0 || s.fits(declared.Partition, p.current)) {
+		p.hashes, p.conclusive = []keyHash{declared.Partition}, true
+	}
+	return p
 }
 
 func inferPartitioner(first, current uint16, s sample) partitioner {

@@ -92,3 +92,23 @@ func TestPartitioner_IsUnsureOfLittleEvidenceAndStaysIfHashesDisagree(t *testing
 		}
 	}
 }
+
+func TestPartitioner_TrustsTheTopicsHashUnlessTheSampleContradictsIt(t *testing.T) {
+	const declared = protocol.KeyHashMurmur2
+	p := inferPartitioner(firstCount, currentCount, sample{}).trusting(declared, sample{})
+	contradicting := sample{partitions: map[string]uint16{}}
+	for _, key := range customers() {
+		got, sure := p.place(letterFrom(key, declared.Partition(key, firstCount), 0))
+		if want := declared.Partition(key, currentCount); got != want || !sure {
+			t.Fatalf("%s goes to partition %d (sure: %v), want %d", key, got, sure, want)
+		}
+		contradicting.partitions[string(key)] = protocol.Route(key, currentCount)
+	}
+	p = inferPartitioner(firstCount, currentCount, contradicting).trusting(declared, contradicting)
+	for _, key := range customers() {
+		got, _ := p.place(letterFrom(key, protocol.Route(key, firstCount), 0))
+		if want := protocol.Route(key, currentCount); got != want {
+			t.Fatalf("%s goes to partition %d, but its producers use %d", key, got, want)
+		}
+	}
+}

@@ -99,6 +99,7 @@ func (m *merger) topic(r stat.Route) stat.Topic {
 			sum = stat.Topic{
 				CreatedEpoch: t.CreatedEpoch, Durability: t.Durability, RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes,
 				RetentionUnread: t.RetentionUnread, Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka,
+				KeyHash: t.KeyHash,
 			}
 			break
 		}

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ConnectionError, args, connect, faultyNetwork, stream, until } from "./support.mjs";
+import { declareTopic } from "../../../client/web/src/topics.js";
 import { Op, frame } from "../../../client/web/src/wire.js";
 
 const [DELETE, GROUP] = [1, 8]; // flags of DECLARE
@@ -69,7 +70,7 @@ test("a resend does not go to a recreated topic", async (t) => {
   const { net, admin, publish, loseResponse } = await open(t, "recreated");
   const refused = assert.rejects(publish("old"), /deleted and recreated/);
   await loseResponse();
-  await admin.declare("recreated", 0, DELETE);
+  await declareTopic(admin, "recreated", 0, DELETE);
   await admin.create("recreated", 2);
   net.down = false;
   await refused;

@@ -219,8 +219,10 @@ async function manageATopic() {
   await modal.getByRole("alert").waitFor();
   await modal.getByLabel("Name").fill("scratch");
   await modal.getByLabel("Partitions").fill("1");
+  await modal.getByLabel("Key hash").selectOption("murmur2");
   await press("Create", modal);
   await see("No consumer groups");
+  await see("murmur2");
   await press("Publish");
   await modal.getByLabel("Value", { exact: true }).fill("a test message");
   await look("publish");

@@ -72,6 +72,7 @@ export interface Topic {
   retention_ms?: number;
   retention_bytes?: number;
   retention_unread?: "keep" | "delete";
+  key_hash?: string;
   max_key_bytes?: number;
   kafka?: Record<string, string>;
   compaction?: { active: boolean; min_lag_ms: number; max_lag_ms: number; tombstone_ms: number; stalled?: string };

@@ -76,6 +76,11 @@ var topicSettings = []setting{{
 	values: integers(0, math.MaxInt64), fallback: metadata.MaxCompactionLagMs,
 	meaning: "How long a tombstone outlives the older messages of its key.",
 }, {
+	name: "key_hash", flag: "key-hash", change: fixed,
+	values: words("fnv1a", "murmur2"), fallback: "fnv1a",
+	meaning: "How producers map keys to partitions. `murmur2` is the hash of Kafka's Java client, " +
+		"and the default for a topic that is created through Kafka.",
+}, {
 	name: "max_key_bytes", flag: "max-key-bytes", change: raiseOnly,
 	values: zeroOr(protocol.MaxKeyLen, math.MaxUint16), fallback: protocol.MaxKeyLen,
 	meaning: "The longest key from a Kafka producer; 0 means 255. " +

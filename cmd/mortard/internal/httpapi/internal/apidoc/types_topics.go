@@ -26,6 +26,7 @@ var topicTypes = map[string]goType{
 		"retention_bytes":  topicSetting["retention_bytes"],
 		"retention_unread": topicSetting["retention_unread"],
 		"index":            topicSetting["index"],
+		"key_hash":         topicSetting["key_hash"],
 		"max_key_bytes":    topicSetting["max_key_bytes"],
 		"kafka": doc("The Kafka topic configs that are set. " +
 			"Retention removes nothing while their `cleanup.policy` lacks `delete`"),

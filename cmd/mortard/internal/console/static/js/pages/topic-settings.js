@@ -23,6 +23,7 @@ export const topicSettings = (t) => facts("facts", {
   Retention: retention(t),
   "Unread messages": t.retention_unread && (t.retention_unread === "keep" ? "kept for native and share groups, but not for other Kafka groups" : "deleted too"),
   Durability: t.durability,
+  "Key hash": t.key_hash ?? "fnv1a",
   "Key index": t.index ? "on" : "off",
   Compaction: t.compaction?.active ? `on; tombstones stay for ${duration(t.compaction.tombstone_ms)}` : "off",
   "Longest key": t.max_key_bytes && bytes(t.max_key_bytes),

@@ -36,13 +36,19 @@ function createTopic() {
   const name = input({ required: true });
   const partitions = input({ type: "number", min: "1", max: "65534", placeholder: "The broker's default" });
   const keep = select({ "": "Unlimited", "3600000": "1 hour", "86400000": "1 day", "604800000": "7 days", "2592000000": "30 days" }, "");
+  const hash = select({ "": "fnv1a", murmur2: "murmur2, for Kafka producers" }, "");
   const index = input({ type: "checkbox" });
   dialog({
     title: "Create topic",
-    body: [field("Name", name), field("Partitions", partitions, "The count can only be raised later."), field("Retention", keep), h("label", {}, index, "Index keys and ids for Find")],
+    body: [
+      field("Name", name), field("Partitions", partitions, "The count can only be raised later."), field("Retention", keep),
+      field("Key hash", hash, "It cannot be changed later."), h("label", {}, index, "Index keys and ids for Find"),
+    ],
     confirm: "Create",
     async action() {
-      const settings = { retention_ms: Number(keep.value) || undefined, index: index.checked || undefined };
+      const settings = {
+        retention_ms: Number(keep.value) || undefined, key_hash: hash.value || undefined, index: index.checked || undefined,
+      };
       /** @type {{result: string}} */
       const { result } = await request("PUT", path`/topics/${name.value}`, { body: { partitions: Number(partitions.value), settings } });
       location.hash = path`/topics/${name.value}`;
