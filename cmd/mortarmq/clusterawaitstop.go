@@ -14,14 +14,15 @@ func clusterAwaitStop(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "await-stop",
 		Short: "Wait until a node can stop without stopping writes",
-		Long: `Wait until the cluster can do without the node that --admin names. That is when the node reports
-all three healthy and connected, when it has stopped, or when it has been unhealthy or silent for 10 s or half
-of --timeout. A node takes up to 3 s to notice that another has frozen.
+		Long: `Wait until the cluster can do without the node that --admin names. That is when all three are healthy
+and connected, and the node's stop is reserved: for 15 s, or until it restarts, a call for another node waits.
+It also returns if the node stops meanwhile, or reports for 10 s or half of --timeout that it is unhealthy.
 
-It needs no token, and suits a hook that runs before a broker is stopped. If --admin lists several nodes, it
-takes the one whose name begins with this host's.
+It suits a hook that runs before a broker is stopped. Except over loopback, the reservation needs a token with
+the admin grant on *. If --admin lists several nodes, it takes the one whose name begins with this host's.
 
-After --timeout, here 10 minutes by default, the exit code is 3.`,
+The exit code is 3 if the port has not responded once after those 10 s, and after --timeout, here 10 minutes by
+default.`,
 		Example: `  mortarmq cluster await-stop --admin node-1 --timeout 5m`,
 		Args:    cli.Names(0),
 		RunE: cli.Action(func(ctx context.Context, _ []string) error {

@@ -6,12 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"os"
 	"slices"
-	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
@@ -26,9 +22,6 @@ const (
 	probeTimeout = 5 * time.Second
 	// readyNoteEvery is the least time between two notes on what AwaitReady waits for.
 	readyNoteEvery = 5 * time.Second
-	// electionAllowance is how long a node may be unhealthy and still be needed. Both survivors of a leader's failure
-	// are unhealthy until they have elected another.
-	electionAllowance = 10 * time.Second
 )
 
 // AwaitReady returns once /readyz of every admin address reports, in the same round, that the cluster is ready. Asking
@@ -43,61 +36,6 @@ func (c Client) AwaitReady(ctx context.Context, limit time.Duration) error {
 		return err
 	}
 	return c.await(ctx, limit, func(ctx context.Context) error { return probeAll(ctx, web, hosts) })
-}
-
-// AwaitDispensable returns once stopping the node at the admin address would not stop writes: the cluster is ready,
-// or that node has not served for a while.
-func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error {
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return err
-	}
-	if len(hosts) != 1 {
-		hosts = slices.DeleteFunc(hosts, func(host string) bool { return !isNamedLikeThisHost(host) })
-	}
-	if len(hosts) != 1 {
-		return exit.Usagef("give --admin only the node to stop, or a list in which one name begins with this host's")
-	}
-	web, err := c.transport()
-	if err != nil {
-		return err
-	}
-	lastServed, allowance := time.Now(), min(electionAllowance, limit/2)
-	return c.await(ctx, limit, func(waiting context.Context) error {
-		notReady := probeAll(waiting, web, hosts)
-		if notReady == nil || exit.HasCode(notReady) {
-			return notReady
-		}
-		ctx, cancel := netdial.WithTimeout(waiting, probeTimeout)
-		defer cancel()
-		r, err := web.get(ctx, web.scheme+"://"+hosts[0]+"/healthz")
-		if !showsOutage(r, err) {
-			lastServed = time.Now()
-			return notReady
-		}
-		hasStopped := errors.Is(err, syscall.ECONNREFUSED)
-		if waiting.Err() != nil || (!hasStopped && time.Since(lastServed) < allowance) {
-			return notReady
-		}
-		c.inv.Note("the node does not serve: %v", notReady)
-		return nil
-	})
-}
-
-// showsOutage reports whether the result of a health check means that the node is unhealthy, silent or unreachable. Other
-// errors, such as those of TLS, say nothing about the node.
-func showsOutage(r response, err error) bool {
-	netErr, ok := errors.AsType[*net.OpError](err)
-	isUnreachable := ok && netErr.Op == "dial"
-	isUnhealthy := err != nil && r.body != nil
-	return isUnhealthy || isUnreachable || errors.Is(err, context.DeadlineExceeded)
-}
-
-// isNamedLikeThisHost compares the first labels of an address and of the host's name.
-func isNamedLikeThisHost(address string) bool {
-	own, err := os.Hostname()
-	own, _, _ = strings.Cut(own, ".")
-	return err == nil && (strings.HasPrefix(address, own+".") || strings.HasPrefix(address, own+":"))
 }
 
 // await repeats a check until it returns nil, or an error with an exit code.
@@ -149,9 +87,20 @@ func probe(ctx context.Context, web *transport, host string) error {
 	if errors.Is(err, ErrNotFound) { // older brokers lack the route
 		r, err = web.get(ctx, web.scheme+"://"+host+"/healthz")
 	}
+	return explain(host, r, err)
+}
+
+// stateIn returns the node's description of its state in the response to a probe, or "".
+func stateIn(r response) string {
 	var body struct{ State string }
-	if err != nil && json.Unmarshal(r.body, &body) == nil {
-		return fmt.Errorf("%s: %s", host, cli.EscapeControls(body.State))
+	_ = json.Unmarshal(r.body, &body) // a proxy's error page has none
+	return body.State
+}
+
+// explain replaces the error of a probe with the node's own words, if it has sent any.
+func explain(host string, r response, err error) error {
+	if state := stateIn(r); err != nil && state != "" {
+		return fmt.Errorf("%s: %s", host, cli.EscapeControls(state))
 	}
 	return err
 }

@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/netdial"
+)
+
+// electionAllowance is how long a node may be unhealthy and still be needed. Both survivors of a leader's failure are
+// unhealthy until they have elected another. It is also how long a port has for its first response.
+const electionAllowance = 10 * time.Second
+
+// AwaitDispensable returns once stopping the node at the admin address would not stop writes: the cluster is ready and
+// the node's stop is reserved, or the node has shown that it does not serve.
+func (c Client) AwaitDispensable(ctx context.Context, limit time.Duration) error {
+	hosts, err := c.inv.AdminHosts()
+	if err != nil {
+		return err
+	}
+	if len(hosts) != 1 {
+		hosts = slices.DeleteFunc(hosts, func(host string) bool { return !isNamedLikeThisHost(host) })
+	}
+	if len(hosts) != 1 {
+		return exit.Usagef("give --admin only the node to stop, or a list in which one name begins with this host's")
+	}
+	web, err := c.transport()
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	w := &stopWatch{
+		inv: c.inv, web: web, host: hosts[0], allowance: min(electionAllowance, limit/2), began: now, maybeServed: now,
+	}
+	return c.await(ctx, limit, w.check)
+}
+
+// isNamedLikeThisHost compares the first labels of an address and of the host's name.
+func isNamedLikeThisHost(address string) bool {
+	own, err := os.Hostname()
+	own, _, _ = strings.Cut(own, ".")
+	return err == nil && (strings.HasPrefix(address, own+".") || strings.HasPrefix(address, own+":"))
+}
+
+// stopWatch follows the node that is to be stopped.
+type stopWatch struct {
+	inv       *invocation.Invocation
+	web       *transport
+	host      string
+	allowance time.Duration
+	began     time.Time
+
+	// responded means that the address has proved to be an admin port.
+	responded bool
+	// maybeServed is the last time at which the node did not report that it is unhealthy.
+	maybeServed time.Time
+}
+
+// check returns why the node cannot stop yet, or nil.
+func (w *stopWatch) check(ctx context.Context) error {
+	ctx, cancel := netdial.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	r, err := w.web.get(ctx, w.url("/healthz"))
+	isUnhealthy := err != nil && stateIn(r) != ""
+	w.responded = w.responded || isUnhealthy || err == nil
+	if !isUnhealthy {
+		w.maybeServed = time.Now()
+	}
+	switch {
+	case exit.HasCode(err):
+		return err
+	case err == nil:
+		return w.reserve(ctx)
+	case !w.responded && time.Since(w.began) >= w.allowance:
+		return exit.Unreachablef("%s never responded, so the cluster may still need the node: %w", w.host, err)
+	case w.responded && errors.Is(err, syscall.ECONNREFUSED), time.Since(w.maybeServed) >= w.allowance:
+		w.inv.Note("the node does not serve: %v", explain(w.host, r, err))
+		return nil
+	}
+	return explain(w.host, r, err)
+}
+
+// reserve waits for readiness before it asks for the reservation. So a hook whose token is refused still holds the stop
+// while another node is down.
+func (w *stopWatch) reserve(ctx context.Context) error {
+	if err := probe(ctx, w.web, w.host); err != nil {
+		return err
+	}
+	r, err := w.web.send(ctx, http.MethodPost, w.url("/stop-reservation"), nil)
+	if errors.Is(err, ErrNotFound) {
+		w.inv.Note("%s runs a release that cannot reserve its stop: stop no other node meanwhile", w.host)
+		return nil
+	}
+	return explain(w.host, r, err)
+}
+
+func (w *stopWatch) url(path string) string { return w.web.scheme + "://" + w.host + path }
