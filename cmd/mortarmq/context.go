@@ -69,9 +69,9 @@ func contextAdd(inv *invocation.Invocation) *cobra.Command {
 saved, and the token stays in its file. Contexts are kept in mortarmq/contexts.json in your configuration
 directory (~/.config on Linux).
 
-The token is sent only to the addresses that the context names, so list every node of a cluster. Give
---admin if the admin port needs a token and does not use TLS. For spread topics, save a context for each
-replica group, all with the same token file and TLS flags.
+The token is sent only to the addresses that the context names, and without --admin to the admin ports of
+those servers. So list every node of a cluster. For spread topics, save a context for each replica group, all
+with the same token file and TLS flags.
 
 Columns: result (added or replaced).`,
 		Example: `  mortarmq context add local --server 127.0.0.1 --use

@@ -31,7 +31,7 @@ func debugCommand(inv *invocation.Invocation) *cobra.Command {
 		Use:   "bundle [FILE]",
 		Short: "Save the health, metrics, profiles and settings of every node in a zip file",
 		Long: `Collect from every node in --admin its health, its settings, two metric samples, profiles, the report of
-'mortarmq latency', and the stall trace if it has one. Run it while the problem occurs. With admin_auth, the
+'mortarmq latency', and the stall trace if it has one. Run it while the problem occurs. With users, the
 token needs the admin grant.
 
 The bundle has no messages, tokens, keys or logs. It does have addresses and the names of topics and groups.

@@ -2,14 +2,17 @@ package admin
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net/http"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// httpsFirst reaches admin ports whose addresses are derived from those of client ports with TLS. They may have TLS or
-// not. It falls back only if a port responds in plain HTTP, never after a certificate error.
+// httpsFirst reaches the admin ports of brokers whose client ports have TLS, unless --admin demands HTTPS. They may
+// have TLS or not. It falls back only if a port responds in plain HTTP, never after a certificate error.
 type httpsFirst struct {
 	inv    *invocation.Invocation
 	secure *tls.Config
@@ -17,24 +20,53 @@ type httpsFirst struct {
 	plain *transport
 }
 
-func (h httpsFirst) do(req *http.Request) (*http.Response, error) {
-	fallback := req.Clone(req.Context()) // before a token is added
-	fallback.URL.Scheme = "http"
-
-	// The port must prove to be the server that the user named, even if it is reached through loopback. It may then
-	// have the same token as the client port.
-	config := h.secure.Clone()
-	config.ServerName = h.inv.ServerNameOf(req.URL.Host)
-	https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
-	resp, err := (&transport{http: &http.Client{Transport: https}, token: h.inv.ServerToken}).do(req)
+func (h httpsFirst) do(req *http.Request, token func() (textio.Secret, error)) (*http.Response, error) {
+	// The port must prove to be the server that the user named, even if it is reached through loopback.
+	resp, err := doCopy(h.https(h.inv.ServerNameOf(req.URL.Host), token), "https", req)
+	if name := h.serverIn(err); name != "" {
+		resp, err = doCopy(h.https(name, token), "https", req)
+	}
 	if !errors.Is(err, http.ErrSchemeMismatch) {
 		return resp, err
 	}
+	plain := *h.plain
+	plain.token = token
+	return doCopy(&plain, "http", req)
+}
+
+// https returns a transport that verifies certificates for serverName, or for the request's host if that is empty.
+func (h httpsFirst) https(serverName string, token func() (textio.Secret, error)) *transport {
+	config := h.secure.Clone()
+	config.ServerName = serverName
+	https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+	return &transport{http: &http.Client{Transport: https}, token: token}
+}
+
+// serverIn returns a host of --server that is in the certificate which err has refused for its names, or "". The admin
+// port has the client port's certificate, which need not cover the address in --admin.
+func (h httpsFirst) serverIn(err error) string {
+	mismatch, ok := errors.AsType[x509.HostnameError](err)
+	if !ok || h.inv.AdminGuessed() {
+		return ""
+	}
+	hosts := h.inv.ServerHosts()
+	i := slices.IndexFunc(hosts, func(host string) bool { return mismatch.Certificate.VerifyHostname(host) == nil })
+	if i < 0 {
+		return ""
+	}
+	return hosts[i]
+}
+
+// doCopy sends a copy of req, so that req gets no token and keeps its body.
+func doCopy(t *transport, scheme string, req *http.Request) (*http.Response, error) {
+	copied := req.Clone(req.Context())
+	copied.URL.Scheme = scheme
 	if req.GetBody != nil {
-		fallback.Body, err = req.GetBody()
+		body, err := req.GetBody()
 		if err != nil {
 			return nil, err
 		}
+		copied.Body = body
 	}
-	return h.plain.do(fallback)
+	return t.do(copied)
 }

@@ -16,8 +16,8 @@ type transport struct {
 	token  func() (textio.Secret, error)
 	// exposesToken means that the client port uses TLS and the admin port does not.
 	exposesToken bool
-	// guessed, if set, sends the requests instead.
-	guessed *httpsFirst
+	// either, if set, sends the requests instead.
+	either *httpsFirst
 }
 
 func (c Client) transport() (*transport, error) {
@@ -30,15 +30,15 @@ func (c Client) transport() (*transport, error) {
 		https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}
 		t.http, t.scheme, t.exposesToken = &http.Client{Transport: https}, "https", false
 	}
-	if c.inv.AdminGuessed() && secure != nil {
-		return &transport{scheme: "https", guessed: &httpsFirst{c.inv, secure, t}}, nil
+	if t.exposesToken {
+		return &transport{scheme: "https", token: t.token, either: &httpsFirst{c.inv, secure, t}}, nil
 	}
 	return t, nil
 }
 
 func (t *transport) do(req *http.Request) (*http.Response, error) {
-	if t.guessed != nil {
-		return t.guessed.do(req)
+	if t.either != nil {
+		return t.either.do(req, t.token)
 	}
 	resp, err := t.http.Do(req)
 	if err != nil || resp.StatusCode != http.StatusUnauthorized {
@@ -54,7 +54,7 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 		return nil, err
 	case t.exposesToken && !invocation.IsLocalHost(req.URL.Hostname()):
 		return nil, exit.Usagef("%s asks for the token but does not use TLS, unlike the client port: "+
-			"set admin_tls on the broker and use --admin https://%[1]s", req.URL.Host)
+			"set admin_tls on the broker", req.URL.Host)
 	}
 	if req.GetBody != nil { // the first attempt has read the body
 		req = req.Clone(req.Context())

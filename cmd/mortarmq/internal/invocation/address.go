@@ -78,8 +78,16 @@ func (inv *Invocation) ServerNameOf(admin string) string {
 	return name
 }
 
-// ServerToken returns the token for a port whose certificate was verified for a host in --server.
-func (inv *Invocation) ServerToken() (textio.Secret, error) { return inv.requiredToken() }
+// ServerHosts returns the hosts of the valid addresses in --server.
+func (inv *Invocation) ServerHosts() (hosts []string) {
+	for text := range strings.SplitSeq(inv.Server, ",") {
+		if addr, err := client.CompleteAddr(strings.TrimSpace(text), client.DefaultPort); err == nil {
+			host, _, _ := net.SplitHostPort(addr) // CompleteAddr has validated it
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
 
 // IsLocalHost reports whether host is this machine.
 func IsLocalHost(host string) bool {
@@ -98,9 +106,10 @@ func IsLocalHost(host string) bool {
 	})
 }
 
-// AdminToken returns the token for an admin port that asks for one.
+// AdminToken returns the token for an admin port that asks for one. A context's token goes only to the admin addresses
+// that it names, or that are derived from its servers.
 func (inv *Invocation) AdminToken() (textio.Secret, error) {
-	if c := inv.context.tokenFrom; c != nil && (inv.AdminGuessed() || !c.NamesAdmins(inv.Admin, DefaultAdminPort)) {
+	if c := inv.context.tokenFrom; c != nil && !inv.AdminGuessed() && !c.NamesAdmins(inv.Admin, DefaultAdminPort) {
 		return textio.Secret{}, exit.Usagef("the admin port needs a token, "+
 			"but context %q does not name its address: save the context with --admin, or use --token-file", c.Name)
 	}
