@@ -65,10 +65,14 @@ func deployedRows() []*row {
 // deployedClusterRows returns the deployed shapes on three nodes.
 func deployedClusterRows() []*row {
 	readers := []string{batchSystem, leaderBatchSystem, mortardName, leaderSystem}
+	links := []string{mortardName, peerTLSSystem}
 	models := []string{oneShardSystem, eightShardsSystem}
 	return asDeployed(3, []*row{
 		{name: "cluster-single", title: "One at a time, 3 nodes", job: load.Job{Kind: load.Single},
-			systems: []string{mortardName, peerTLSSystem}},
+			systems: links},
+		{name: "cluster-publish", title: "Full speed, 3 nodes", job: load.Job{Kind: load.Publish}, systems: links},
+		{name: "cluster-publish-5000", title: "Publish 5,000/s, 3 nodes", job: load.Job{Kind: load.Paced, Rate: 5000},
+			systems: links},
 		{name: "cluster-backlog-100b", title: "Backlog, 100 B, 3 nodes", job: load.Job{Kind: load.Drain, Size: 100},
 			trial: cachedBacklog, systems: readers},
 		{name: "cluster-backlog-1k", title: "Backlog, 1 KiB, 3 nodes", job: load.Job{Kind: load.Drain},

@@ -55,6 +55,7 @@ var rowInventory = []inventoryEntry{
 	{"beside-100mb", "Delivery of 500 messages/s beside 100 MB/s on another topic."},
 	{"java-*", "Kafka's Java producer with default batches, at full speed or at 20,000 messages/s."},
 	{"cluster-single", "One publish at a time on three nodes, with and without peer_tls."},
+	{"cluster-publish cluster-publish-5000", "The same at full speed, or at 5,000 messages/s."},
 	{"cluster-backlog-*", "A backlog on three nodes, by default and from the leader only. An idle leader serves both."},
 	{"model-*", "Eight publishers on one shard or eight, on three nodes with a modelled device."},
 	{"links-*-loopback", "One shard or four on three nodes: one producer at full speed, or delivery of 1,000 messages/s."},
