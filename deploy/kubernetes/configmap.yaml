@@ -6,6 +6,9 @@ kind: ConfigMap
 metadata:
   name: mortarmq
 data:
+  # More users, such as one for Prometheus: see docs/reference/manifests.md. A change needs no restart.
+  users.json: |
+    {"users": []}
   mortarmq-0.json: |
     {
       "node_id": 0,
@@ -18,6 +21,7 @@ data:
          "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
+      "peer_tls": true,
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
@@ -26,6 +30,7 @@ data:
       "listen_rocketmq": "0.0.0.0:8081",
       "shards": 1,
       "data_dir": "/var/lib/mortarmq",
+      "auth_file": "/etc/mortarmq/users.json",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
   mortarmq-1.json: |
@@ -40,6 +45,7 @@ data:
          "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
+      "peer_tls": true,
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
@@ -48,6 +54,7 @@ data:
       "listen_rocketmq": "0.0.0.0:8081",
       "shards": 1,
       "data_dir": "/var/lib/mortarmq",
+      "auth_file": "/etc/mortarmq/users.json",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
   mortarmq-2.json: |
@@ -62,6 +69,7 @@ data:
          "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
+      "peer_tls": true,
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
@@ -70,5 +78,6 @@ data:
       "listen_rocketmq": "0.0.0.0:8081",
       "shards": 1,
       "data_dir": "/var/lib/mortarmq",
+      "auth_file": "/etc/mortarmq/users.json",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }

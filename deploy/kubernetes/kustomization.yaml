@@ -13,4 +13,4 @@ resources:
   - networkpolicy.yaml
 images:
   - name: mortarmq
-    newTag: v0.9.0
+    newTag: v0.10.0

@@ -1,6 +1,6 @@
 # Clients connect from anywhere in the cluster and need a token. Peers connect only from one another.
-# The admin port serves the HTTP API and the console, which need a token (docs/clients/http.md), and metrics, profiles and
-# status routes, which need one only with admin_auth. Only namespaces labelled mortarmq.dev/monitoring=true reach it, besides the
+# The admin port serves the HTTP API (docs/clients/http.md), the console, metrics and profiles, which need a token too.
+# Only namespaces labelled mortarmq.dev/monitoring=true reach it, besides the
 # kubelet's probes, which no policy blocks. Add the namespaces of your HTTP API clients to the last rule.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -9,8 +9,7 @@ spec:
   replicas: 3
   # All at once: a cluster forms when all three nodes answer, and none is ready before that.
   podManagementPolicy: Parallel
-  # Each restarted pod must become ready before the next one stops. Kubernetes does not check before it stops the first pod, so
-  # start a rollout only while /readyz answers 200.
+  # Each restarted pod must become ready before the next one stops.
   updateStrategy:
     type: RollingUpdate
   minReadySeconds: 10
@@ -25,13 +24,9 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: mortarmq
-      annotations:
-        # This scrapes every topic's series. For totals, set params in the scrape job; see ../prometheus/scrape.yml.
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "7190"
     spec:
-      # A graceful shutdown takes up to 82 s (10 + 10 + 60 + 2).
-      terminationGracePeriodSeconds: 90
+      # The wait before a stop, and then a graceful shutdown of up to 82 s (10 + 10 + 60 + 2).
+      terminationGracePeriodSeconds: 210
       enableServiceLinks: false
       automountServiceAccountToken: false
       # A machine or a zone that fails must not take a majority with it.
@@ -91,6 +86,12 @@ spec:
             # Closed until you add optional/kafka-external.yaml and listen_kafka_external.
             - name: kafka-external
               containerPort: 9094
+          # Kubernetes stops a pod without looking at the other two, so the pod itself waits for them. Over loopback
+          # that needs no token or certificate.
+          lifecycle:
+            preStop:
+              exec:
+                command: ["mortarmq", "cluster", "await-stop", "--admin", "127.0.0.1:7190", "--timeout", "120s"]
           # A pod is ready when it is healthy and, unless it is the leader, connected to every running node. A broken link between
           # the followers therefore holds rollouts and evictions, while the survivors of a node failure stay in service. Do not drop
           # scope=node: plain /readyz fails on all pods as soon as one is down. An image without /readyz needs /healthz here.

@@ -244,7 +244,8 @@ func (p *port) listen(t *testing.T, timeout time.Duration) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := p.queue.NewListener(connlimit.NewListener(tcp, 16), p.server, timeout)
+	alwaysTLS := func(handshake.Socket) (bool, error) { return true, nil }
+	l := p.queue.NewListener(connlimit.NewListener(tcp, 16), p.server, timeout, alwaysTLS)
 	t.Cleanup(func() { l.Close() })
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {

@@ -16,9 +16,10 @@ type Observed interface {
 // listener runs handshakes before Accept returns, because net/http does not say when one has ended.
 type listener struct {
 	net.Listener
-	queue   *Queue
-	config  *tls.Config
-	timeout time.Duration
+	queue     *Queue
+	config    *tls.Config
+	timeout   time.Duration
+	startsTLS func(Socket) (bool, error)
 
 	results chan accepted
 	open    context.Context // ends with Close
@@ -34,9 +35,16 @@ type accepted struct {
 // waits. inner must bound its connections, which must implement Observed.
 //
 // Accept also returns a *tls.Conn whose handshake has failed. Its Handshake repeats the error, so that net/http can log
-// it and respond to a client that speaks plain HTTP.
-func (q *Queue) NewListener(inner net.Listener, config *tls.Config, timeout time.Duration) net.Listener {
-	l := &listener{Listener: inner, queue: q, config: config, timeout: timeout, results: make(chan accepted)}
+// it.
+//
+// startsTLS may wait for a connection's first bytes, but must not consume them. If it reports false, Accept returns the
+// connection as it is.
+func (q *Queue) NewListener(inner net.Listener, config *tls.Config, timeout time.Duration,
+	startsTLS func(Socket) (bool, error),
+) net.Listener {
+	l := &listener{
+		Listener: inner, queue: q, config: config, timeout: timeout, startsTLS: startsTLS, results: make(chan accepted),
+	}
 	l.open, l.cancel = context.WithCancel(context.Background())
 	go l.run()
 	return l
@@ -47,21 +55,33 @@ func (l *listener) run() {
 		if conn, err := l.Listener.Accept(); err != nil {
 			l.deliver(accepted{err: err}) // this blocks, so the caller's backoff paces the retries
 		} else {
-			go l.secure(conn.(Observed))
+			go l.prepare(conn.(Observed))
 		}
 	}
 }
 
-func (l *listener) secure(socket Observed) {
+// prepare hands a connection to Accept, after its handshake if it starts one.
+func (l *listener) prepare(socket Observed) {
 	stop := context.AfterFunc(l.open, func() { _ = socket.Close() })
-	c := l.queue.Begin(socket, time.Now().Add(l.timeout), socket.SetWaiting)
-	secured := tls.Server(c, l.config)
-	_ = secured.Handshake() // see NewListener
-	c.Finish()
+	deadline := time.Now().Add(l.timeout)
+	_ = socket.SetDeadline(deadline) // a closed connection fails the first read
+	conn := net.Conn(socket)
+	isTLS, err := l.startsTLS(socket)
+	if isTLS {
+		conn = l.secure(socket, deadline)
+	}
 	_ = socket.SetDeadline(time.Time{})
-	if stop() && !l.deliver(accepted{conn: secured}) {
+	if stop() && (err != nil || !l.deliver(accepted{conn: conn})) {
 		_ = socket.Close()
 	}
+}
+
+func (l *listener) secure(socket Observed, deadline time.Time) *tls.Conn {
+	c := l.queue.Begin(socket, deadline, socket.SetWaiting)
+	defer c.Finish()
+	secured := tls.Server(c, l.config)
+	_ = secured.Handshake() // see NewListener
+	return secured
 }
 
 // deliver reports whether Accept has taken the result.

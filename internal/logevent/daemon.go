@@ -17,7 +17,7 @@ var (
 	BrokerCPULatencyFailed  = define("broker.cpu_latency_failed", "cpu_latency_us could not be applied. Give the broker's user write access to /dev/cpu_dma_latency.")
 	ConfigWarning           = define("config.warning", "The configuration is valid but may not mean what was intended. The message names the variable or file.")
 	ConfigNoTokens          = define("config.no_tokens", "Any local client has full access. Set auth_file or auth_token_digests to require a token.")
-	ConfigAdminExposed      = define("config.admin_exposed", "The admin port has no authentication and is not on loopback. Restrict it with a firewall or network policy.")
+	ConfigAdminExposed      = define("config.admin_exposed", "The admin port has no authentication and is not on loopback. Set `auth_file`, and leave `admin_auth` out.")
 	ConfigSecretReadable    = define("config.secret_readable", "Every local user can read peer_secret_file. Run chmod o-r on it.")
 	CertificateReloaded     = define("tls.certificate_reloaded", "A certificate or a file of CAs changed, and new connections use it.")
 	CertificateReloadFailed = define("tls.reload_failed", "A changed certificate, key or file of CAs is unusable, so the previous one stays in use. Fix it before the next restart.")

@@ -1,4 +1,4 @@
-// Package admin serves the admin port: health, metrics, statistics and profiles over HTTP, all of it read-only.
+// Package admin serves the admin port: health, metrics, statistics and profiles over HTTP.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 //
@@ -11,6 +11,7 @@
 //	GET /debug/pprof/            profiles of the Go runtime; block and mutex with ?seconds=N, during which they are sampled
 //	GET /debug/settings          the configuration as JSON, without secrets
 //	GET /debug/stall-trace       the execution trace of the latest stall (404 without one)
+//	POST /stop-reservation       200 or 503 with {"reserved": bool, ...}; see StopReserver
 //
 // The command line reads these. Objects may gain fields, and lists are sorted by name:
 //

@@ -17,11 +17,14 @@ const (
 	ScopeState    Scope = iota // the broker's state, and the topics and groups that the caller may see
 	ScopeMetrics               // every topic and group
 	ScopeProfiles              // the process itself
+	ScopePages                 // nothing: the index and the console's files are the same on every broker
+	ScopeStop                  // nothing, but it delays the stop of other nodes
 )
 
-// Authorizer decides on requests for all routes but the index and the health probes.
+// Authorizer decides on requests for all routes but the API and the health probes.
 type Authorizer interface {
-	// Authorize writes a refusal and returns false, or returns which topics and groups the caller may see. For a topic, group is empty.
+	// Authorize writes a refusal and returns false, or returns which topics and groups the caller may see: nil for
+	// all. For a topic, group is empty.
 	Authorize(w http.ResponseWriter, r *http.Request, scope Scope) (visible func(topic, group string) bool, ok bool)
 }
 
@@ -43,9 +46,14 @@ func (s *Server) guard(scope Scope, h http.Handler) http.Handler {
 		return h
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if visible, ok := s.opts.Authorizer.Authorize(w, r, scope); ok {
-			h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), filterKey{}, &coord.Filter{Keep: visible})))
+		visible, ok := s.opts.Authorizer.Authorize(w, r, scope)
+		if !ok {
+			return
 		}
+		if visible != nil {
+			r = r.WithContext(context.WithValue(r.Context(), filterKey{}, &coord.Filter{Keep: visible}))
+		}
+		h.ServeHTTP(w, r)
 	})
 }
 

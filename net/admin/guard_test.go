@@ -34,12 +34,12 @@ func TestRoutes_AllButTheProbesAreGuardedAndInTheIndex(t *testing.T) {
 		Source: new(fakeSource), Metrics: true, Authorizer: refuseAll{},
 		Diagnostics: struct{ Diagnostics }{}, API: ownChecks, Console: ownChecks,
 	})
-	_, index := serve(s, "/")
+	_, index := serve(New(Options{Metrics: true, Diagnostics: s.opts.Diagnostics, Console: ownChecks}), "/")
 	for pattern := range s.routeTable() {
-		if slices.Contains([]string{"GET /{$}", "GET /healthz", "GET /readyz", "/api/", "GET /ui/"}, pattern) {
+		if slices.Contains([]string{"GET /healthz", "GET /readyz", "/api/"}, pattern) {
 			continue
 		}
-		path := strings.Replace(strings.TrimPrefix(pattern, "GET "), "{name...}", "NAME", 1)
+		path := strings.NewReplacer("GET ", "", "{name...}", "NAME", "{$}", "").Replace(pattern)
 		if status, body := serve(s, path); status != http.StatusForbidden || body != "refused\n" {
 			t.Errorf("%s is not guarded: %d %.200s", pattern, status, body)
 		}

@@ -44,13 +44,16 @@ type Options struct {
 	Metrics bool
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
-	// TLS, if set, makes the port speak HTTPS only.
-	TLS *tls.Config
+	// TLS, if set, makes the port speak HTTPS. Only the health probes then work without it, unless TLSOptional is set.
+	TLS         *tls.Config
+	TLSOptional bool
 	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
 	// Authorizer, if set, protects the built-in routes.
 	Authorizer Authorizer
-	// API serves /api/ and Console /ui/, if they are set. They do their own checks.
+	// Stops, if set, adds StopPath.
+	Stops StopReserver
+	// API serves /api/ and Console /ui/, if they are set. The API does its own checks.
 	API, Console http.Handler
 	// Diagnostics, if set, adds the latency metrics, /debug/settings and /debug/stall-trace.
 	Diagnostics Diagnostics
@@ -97,7 +100,8 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	listener = connlimit.NewListener(listener, cmp.Or(s.opts.Connections, MaxConnections))
 	if s.opts.TLS != nil {
-		listener = cmp.Or(s.opts.Handshakes, handshake.Shared).NewQueue().NewListener(listener, s.opts.TLS, readTimeout)
+		queue := cmp.Or(s.opts.Handshakes, handshake.Shared).NewQueue()
+		listener = queue.NewListener(listener, s.opts.TLS, readTimeout, startsTLS)
 	}
 	go func() { s.served <- s.http.Serve(listener) }()
 	return nil
@@ -136,6 +140,9 @@ func (s *Server) routes() http.Handler {
 	for pattern, h := range s.routeTable() {
 		mux.Handle(pattern, h)
 	}
+	if s.opts.TLS != nil && !s.opts.TLSOptional {
+		return requireTLS(mux)
+	}
 	return mux
 }
 
@@ -145,7 +152,7 @@ func (s *Server) routeTable() map[string]http.Handler {
 	open := func(path string, h http.HandlerFunc) { table["GET "+path] = h }
 	state := func(path string, h http.HandlerFunc) { table["GET "+path] = s.guard(ScopeState, h) }
 	debug := func(path string, h http.HandlerFunc) { table["GET /debug/"+path] = s.guard(ScopeProfiles, h) }
-	open("/{$}", s.index)
+	table["GET /{$}"] = s.guard(ScopePages, http.HandlerFunc(s.index))
 	open("/healthz", s.healthz)
 	open("/readyz", s.readyz)
 	state("/stats", statsHandler{s.view, make(chan struct{}, maxLargeStats)}.ServeHTTP)
@@ -171,11 +178,14 @@ func (s *Server) routeTable() map[string]http.Handler {
 		debug("settings", s.settings)
 		debug("stall-trace", s.stallTrace)
 	}
+	if s.opts.Stops != nil {
+		table["POST "+StopPath] = s.guard(ScopeStop, http.HandlerFunc(s.reserveStop))
+	}
 	if s.opts.API != nil {
 		table["/api/"] = s.opts.API
 	}
 	if s.opts.Console != nil {
-		table["GET /ui/"] = http.StripPrefix("/ui", s.opts.Console)
+		table["GET /ui/"] = s.guard(ScopePages, http.StripPrefix("/ui", s.opts.Console))
 	}
 	return table
 }

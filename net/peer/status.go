@@ -20,6 +20,8 @@ type Neighbor struct {
 	Seen bool
 	// Legacy is true if the peer's protocol version has no STATUS frame.
 	Legacy bool
+	// MaxLevel is the highest feature level that the peer supports, or 0 without a connection.
+	MaxLevel uint8
 	// Status is the peer's latest report on the current connection, or nil. It is read-only.
 	Status *peerwire.Status
 }
@@ -57,6 +59,7 @@ func (p *peerLinks) neighbor() Neighbor {
 		return n
 	}
 	n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.peerStatus.Load()
+	n.MaxLevel = s.peer.MaxLevel
 	n.Connected = !p.all[peerwire.Bulk].isDown() && slices.ContainsFunc(logLinks, func(l *link) bool { return !l.isDown() })
 	n.Degraded = n.Connected && anyDown(logLinks)
 	return n

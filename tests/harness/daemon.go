@@ -53,7 +53,7 @@ type Options struct {
 	// Kafka turns the Kafka listener on, at KafkaAddr or else at a free port.
 	Kafka     bool
 	KafkaAddr string
-	// Admin is needed for an admin port with TLS or tokens.
+	// Admin is needed for an admin port with TLS. Without a token in it, the harness adds one to a Config with tokens.
 	Admin AdminAccess
 }
 
@@ -152,6 +152,7 @@ func Launch(o Options) (*Daemon, error) {
 	if o.Kafka {
 		d.KafkaAddr = cmp.Or(o.KafkaAddr, addrs[2])
 	}
+	o.addOwnToken()
 	transport := &http.Transport{TLSClientConfig: o.Admin.TLS}
 	d.admin, d.transport = o.Admin, transport
 	config, err := d.writeConfig(&o)

@@ -215,7 +215,11 @@ func TestAccess_HostAndOriginAreChecked(t *testing.T) {
 		} else {
 			from.refused("PUT topics/t", "", http.StatusForbidden, c.refusal)
 		}
-		from.ok("GET /topics", "") // without admin_auth, as released
+		if c.refusal == "admin_hosts" {
+			from.refused("GET /topics", "", http.StatusForbidden, c.refusal)
+		} else {
+			from.ok("GET /topics", "")
+		}
 	}
 }
 

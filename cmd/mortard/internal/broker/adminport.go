@@ -27,11 +27,15 @@ type adminPort struct {
 // startAdmin opens the admin port. secure is the client port's TLS configuration, or nil.
 func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	c := b.config
-	if !peer.Loopback(c.ListenAdmin) && !c.AdminAuth {
-		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; set admin_auth to protect them",
+	if !peer.Loopback(c.ListenAdmin) && !c.AdminNeedsLogin() {
+		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; "+
+			"to protect them, set auth_file and leave admin_auth out",
 			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
 	}
-	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.RequiresClientCerts()}
+	gate := &httpapi.Gate{
+		Access: b.access, IsOwnHost: ownHosts{c, b.source.currentPeers, secure}.has,
+		OpenStatistics: !c.AdminNeedsLogin(), ClientCertificates: c.RequiresClientCerts(),
+	}
 	gate.Slots.Connections = config.AdminShare(config.FileLimit())
 	nodes := func() map[int]string {
 		addrs := map[int]string{}
@@ -45,7 +49,8 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	var server *admin.Server
 	api := httpapi.New(httpapi.Options{
 		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
-		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
+		Peers:   b.source.apiPeers(secure != nil && !c.EncryptsPeers()),
+		Latency: b.source.diagnostics.latency, Now: b.source.now,
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
 		Memory: b.source.memory.gateways, MemoryReport: b.source.memory.report, CutOff: relay.isCutOff,
 		SendWaits: &b.source.diagnostics.sendWaits,
@@ -56,11 +61,9 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
 	o.Sockets = b.source.memory.sockets
-	if c.AdminAuth {
-		o.Authorizer = gate
-	}
-	if c.AdminTLS {
-		o.TLS = secure.Admin()
+	o.Authorizer, o.Stops = gate, b.source
+	if c.AdminUsesTLS() {
+		o.TLS, o.TLSOptional = secure.Admin(), c.AdminTLSOptional()
 	}
 	server = admin.New(o)
 	if err := startInRole(ctx, "http", server.Start); err != nil {
@@ -79,7 +82,7 @@ func (b *broker) consoleURL() string {
 		addr.IP = net.IPv4(127, 0, 0, 1)
 	}
 	scheme := "http"
-	if b.config.AdminTLS {
+	if b.config.AdminUsesTLS() {
 		scheme = "https"
 	}
 	return scheme + "://" + addr.String() + "/ui/"

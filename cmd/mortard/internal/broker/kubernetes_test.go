@@ -69,6 +69,9 @@ type kubeContainer struct {
 		Name          string
 		ContainerPort int
 	}
+	Lifecycle struct {
+		PreStop struct{ Exec struct{ Command []string } }
+	}
 	ReadinessProbe, LivenessProbe, StartupProbe kubeProbe
 	Resources                                   struct{ Requests, Limits map[string]string }
 	SecurityContext                             struct {
@@ -336,7 +339,7 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 	for _, p := range mortard.Ports {
 		ports[p.Name] = p.ContainerPort
 	}
-	if spec.Replicas != replica.MaxNodes || len(m.config.Data) != spec.Replicas {
+	if spec.Replicas != replica.MaxNodes || len(m.config.Data) != spec.Replicas+1 { // and users.json
 		t.Errorf("%d replicas, %d configurations", spec.Replicas, len(m.config.Data))
 	}
 	if want := []string{"--config", mounts["config"] + "/$(POD_NAME).json"}; !slices.Equal(mortard.Args, want) ||
@@ -369,6 +372,10 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 				t.Errorf("node %d knows %+v, not %+v", i, p, want)
 			}
 		}
+		if c.AuthFile != mounts["config"]+"/users.json" || !c.AdminNeedsLogin() || !c.EncryptsPeers() {
+			t.Errorf("node %d is not protected: %+v", i, c)
+		}
+		c.AuthFile = secretFile(t, m.config.Data["users.json"])
 		// What has to be filled in is refused as it stands, and everything else is accepted.
 		c.PeerSecretFile = secretFile(t, m.secret.StringData["secret"])
 		err := c.Validate()
@@ -526,7 +533,12 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 	if mortard.LivenessProbe.HTTPGet != nil || mortard.LivenessProbe.TCPSocket == nil || mortard.StartupProbe.TCPSocket == nil {
 		t.Errorf("liveness is %+v", mortard.LivenessProbe)
 	}
-	const longestStop = successionTimeout + drainTimeout + closeTimeout + adminTimeout
+	hook := strings.Join(mortard.Lifecycle.PreStop.Exec.Command, " ")
+	wait, err := time.ParseDuration(strings.TrimPrefix(hook, "mortarmq cluster await-stop --admin 127.0.0.1:7190 --timeout "))
+	if err != nil {
+		t.Errorf("before a stop, a pod runs %q", hook)
+	}
+	longestStop := wait + successionTimeout + drainTimeout + closeTimeout + adminTimeout
 	if grace := time.Duration(pod.TerminationGracePeriodSeconds) * time.Second; grace < longestStop {
 		t.Errorf("a node is killed after %v, and its end in order may take longer", grace)
 	}

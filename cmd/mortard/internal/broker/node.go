@@ -35,6 +35,7 @@ type node struct {
 	transport *peer.Transport
 	rules     rulesDigest
 	rack      string
+	stops     *stopReservation
 }
 
 // NewIngress implements client.Handler.
@@ -53,16 +54,18 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 	}
 	in, rules := new(inbound), rulesDigest{users, secret}
 	healthy := func() bool { ok, _ := s.Healthy(); return ok }
+	stops := &stopReservation{now: time.Now, stopping: &s.stopping}
 	t, err := peer.New(peer.Options{
 		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
-		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
-		Identity: in.identity, Healthy: healthy, Serve: rules.serve(s.serveCall), Handler: in, Logger: log,
+		Name: config.NodeName, Secret: secret, TLS: c.EncryptsPeers(), Serve: rules.serve(stops.serve(s.serveCall)),
+		Identity: in.identity, Healthy: healthy, Handler: in, Logger: log,
 		Unreleased: s.memory.peerReceiveBytes(), LogQueue: s.memory.peerSendBytes(),
 		BulkQueue: min(s.memory.peerSendBytes(), maxBulkQueueBytes),
 	})
 	if err != nil {
 		return nil, err
 	}
+	stops.peers = t
 	o := engine.NodeOptions{
 		Engine: s.memory.engineOptions(c), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
@@ -82,7 +85,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		defer cancel()
 		return nil, errors.Join(err, n.Close(ctx))
 	}
-	return &node{n, o.Self, t, rules, c.Rack}, nil
+	return &node{n, o.Self, t, rules, c.Rack, stops}, nil
 }
 
 // openError says what keeps the node from its data directory.

@@ -129,7 +129,7 @@ func (c *Config) checkCluster() []error {
 			errs = append(errs,
 				errors.New("peer_secret_file is set, but peers is not: leave it out, or list all nodes in peers"))
 		}
-		if c.PeerTLS {
+		if c.PeerTLS == True {
 			errs = append(errs, errors.New("peer_tls is set, but peers is not: leave it out, "+
 				"or list all nodes in peers (for client TLS, use tls_cert_file)"))
 		}

@@ -108,7 +108,7 @@ func TestCheckCluster_SaysWhatIsWrong(t *testing.T) {
 		"no such file":               {func(c *Config) { c.PeerSecretFile = "/does/not/exist" }, "peer_secret_file: open /does/not/exist"},
 		"a leader of itself":         {func(c *Config) { c.Peers, c.LeaderPriority = nil, []int{0} }, "leader_priority is set, but peers is not"},
 		"a secret with itself":       {func(c *Config) { c.Peers, c.PeerSecretFile = nil, "/x" }, "peer_secret_file is set, but peers is not"},
-		"TLS with itself":            {func(c *Config) { c.Peers, c.PeerTLS = nil, true }, "peer_tls is set, but peers is not"},
+		"TLS with itself":            {func(c *Config) { c.Peers, c.PeerTLS = nil, True }, "peer_tls is set, but peers is not"},
 		"a lease too short":          {func(c *Config) { c.LeaseMs = 399 }, "lease_ms is 399: use 400 to"},
 		"a heartbeat too short":      {func(c *Config) { c.LeaseHeartbeatMs = 9 }, "lease_heartbeat_ms is 9: use 10 to"},
 		"no time for a quorum":       {func(c *Config) { c.QuorumTimeoutMs = 0 }, "quorum_timeout_ms is 0"},

@@ -33,8 +33,8 @@ type Config struct {
 	ListenClient   string
 	ListenPeer     string
 	ListenAdmin    string
-	AdminTLS       bool
-	AdminAuth      bool
+	AdminTLS       AutoBool
+	AdminAuth      AutoBool
 	AdminHosts     []string
 	ListenWS       string
 	WSOrigins      []string
@@ -69,7 +69,7 @@ type Config struct {
 	AuthFile         string
 	PeerSecretFile   string
 	HomeTokenFile    string
-	PeerTLS          bool
+	PeerTLS          AutoBool
 	// TLSCertFile and TLSKeyFile enable TLS for clients. TLSClientCAFile also requires client certificates.
 	TLSCertFile     string
 	TLSKeyFile      string
@@ -111,6 +111,8 @@ type Config struct {
 	accessUnknown bool
 	// memoryBytesUnset means that MemoryBytes is only the most that the memory limit may give a shard.
 	memoryBytesUnset bool
+	// dlqRetentionUnset means that DLQRetentionMs is the default.
+	dlqRetentionUnset bool
 }
 
 // Peer is an element of peers.
@@ -136,6 +138,9 @@ func Default() Config {
 		ListenClient:            "0.0.0.0:7188",
 		ListenPeer:              "0.0.0.0:7189",
 		ListenAdmin:             "127.0.0.1:7190",
+		AdminTLS:                Auto,
+		AdminAuth:               Auto,
+		PeerTLS:                 Auto,
 		ListenWS:                Off,
 		ListenKafka:             Off,
 		ListenKafkaExternal:     Off,
@@ -361,7 +366,7 @@ const SystemLatency = -1
 
 // adminProblems checks the settings of the admin port.
 func (c *Config) adminProblems() (problems []error) {
-	if c.AdminTLS && c.TLSCertFile == "" {
+	if c.AdminTLS == True && c.TLSCertFile == "" {
 		problems = append(problems, errors.New("admin_tls needs tls_cert_file and tls_key_file"))
 	}
 	for _, host := range c.AdminHosts {

@@ -101,6 +101,7 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	const unset = math.MinInt
 	c.EventLoops = unset // its default depends on TLS
 	c.MemoryBytes = unset
+	c.DLQRetentionMs = unset
 	c.LeaseHeartbeatMs = unset // its default depends on the lease
 	if inv.File != "" {
 		text, err := textio.ReadFile(inv.File)
@@ -139,6 +140,9 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	}
 	if c.MemoryBytes == unset {
 		c.MemoryBytes, c.memoryBytesUnset = memlimit.DefaultShardBytes, true
+	}
+	if c.DLQRetentionMs == unset {
+		c.DLQRetentionMs, c.dlqRetentionUnset = Default().DLQRetentionMs, true
 	}
 	// A broker that is started without configuration must not be open to the network.
 	if !listenGiven && !c.HasTokens() && !c.RequiresClientCerts() {

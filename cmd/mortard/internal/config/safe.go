@@ -16,10 +16,13 @@ var safeText = []string{
 // SafeSettings returns the safe settings by key. Any other has the value "(hidden)" if it is set.
 func (c *Config) SafeSettings() map[string]any {
 	values := make(map[string]any, len(settings))
+	inEffect := map[string]bool{
+		"peer_tls": c.EncryptsPeers(), "admin_auth": c.AdminNeedsLogin(), "admin_tls": c.AdminUsesTLS(),
+	}
 	for _, s := range settings {
 		value := reflect.ValueOf(s.field(c)).Elem()
 		if b, ok := value.Interface().(AutoBool); ok { // programs read it as a boolean
-			values[s.key], values[s.key+"_auto"] = b == True, b == Auto
+			values[s.key], values[s.key+"_auto"] = b.or(inEffect[s.key]), b == Auto
 		} else if s.safe(c) {
 			values[s.key] = value.Interface()
 		} else if value.Len() > 0 {

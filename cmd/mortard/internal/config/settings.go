@@ -82,13 +82,15 @@ var settings = []setting{
 			"auto uses 127.0.0.1:8081 if that port is free"},
 	{"listen_admin", "host:port or off", func(c *Config) any { return &c.ListenAdmin },
 		"address for health checks, metrics, profiles, the HTTP API and the web console"},
-	{"admin_tls", "true or false", func(c *Config) any { return &c.AdminTLS },
-		"serve the admin port over HTTPS, with tls_cert_file"},
-	{"admin_auth", "true or false", func(c *Config) any { return &c.AdminAuth },
+	{"admin_tls", "auto, true or false", func(c *Config) any { return &c.AdminTLS },
+		"require HTTPS on the admin port, except for health probes; " +
+			"auto follows tls_cert_file and tls_optional, unless listen_admin is loopback"},
+	{"admin_auth", "auto, true or false", func(c *Config) any { return &c.AdminAuth },
 		"require a token for statistics, metrics and profiles too, as the HTTP API always does; " +
-			"health probes stay open"},
+			"health probes stay open. With auto, that is so if clients must log in"},
 	{"admin_hosts", "DNS names", func(c *Config) any { return &c.AdminHosts },
-		"names by which the HTTP API may be reached, besides IP addresses and localhost"},
+		"more names that requests without a token may use, besides IP addresses, localhost, the machine's name " +
+			"and the names in this node's addresses and certificate"},
 	{"ws_origins", "scheme://host[:port] or *", func(c *Config) any { return &c.WSOrigins },
 		"browser origins that may open a WebSocket; the defaults match any port, " +
 			"and an empty list refuses every client"},
@@ -99,8 +101,8 @@ var settings = []setting{
 		"JSON file of users with their tokens, grants and quotas; reloaded when it changes (see mortarmq auth check)"},
 	{"peer_secret_file", "path", func(c *Config) any { return &c.PeerSecretFile },
 		"file with the nodes' shared secret of 16 to 4096 bytes; required unless all peer addresses are loopback"},
-	{"peer_tls", "true or false", func(c *Config) any { return &c.PeerTLS },
-		"encrypt connections between nodes; needs no certificate"},
+	{"peer_tls", "auto, true or false", func(c *Config) any { return &c.PeerTLS },
+		"encrypt connections between nodes; auto does so if tls_cert_file is set, and true needs no certificate"},
 	{"home_token_file", "path", func(c *Config) any { return &c.HomeTokenFile },
 		"file with the token by which the replica groups of one Kafka cluster log in to each other; " +
 			"whoever has it can speak for any user"},

@@ -76,6 +76,12 @@ func (t *TLS) Server() *tls.Config {
 	return t.server
 }
 
+// Covers reports whether the broker's certificate is valid for a DNS name.
+func (t *TLS) Covers(name string) bool {
+	chain := chainOf(t.own.Recent())
+	return len(chain) > 0 && chain[0].VerifyHostname(name) == nil
+}
+
 // Admin returns the configuration of the admin port. Health probes have no certificate, so the handshake does not
 // require one; the HTTP API's gate does.
 func (t *TLS) Admin() *tls.Config {

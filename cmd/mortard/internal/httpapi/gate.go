@@ -3,11 +3,11 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -24,8 +24,11 @@ const wrongTokenDelay = 100 * time.Millisecond
 // Gate decides who may use the admin port.
 type Gate struct {
 	Access *access.Controller
-	// Hosts are the DNS names that requests may use, besides localhost. Any other name could be an attacker's that resolves to this host.
-	Hosts []string
+	// IsOwnHost, if set, reports whether a request without a token may use a DNS name other than localhost. Any other
+	// name could be an attacker's that resolves to this host.
+	IsOwnHost func(name string) bool
+	// OpenStatistics means that statistics, metrics and profiles need no login.
+	OpenStatistics bool
 	// ClientCertificates means that the client port requires a certificate, so a request from another host needs one too.
 	ClientCertificates bool
 	Slots              Slots
@@ -81,7 +84,7 @@ func (g *Gate) authenticate(r *http.Request) (*caller, *huma.ErrorModel) {
 		token = ""
 	}
 	if token == "" && g.Access.Required() {
-		return nil, problem(http.StatusUnauthorized, "a token is required: send the header \"Authorization: Bearer TOKEN\"")
+		return nil, g.missingToken(r)
 	}
 	session, err := g.Access.AwaitLogin(r.Context(), []byte(token), from)
 	if err != nil {
@@ -96,19 +99,15 @@ func (g *Gate) authenticate(r *http.Request) (*caller, *huma.ErrorModel) {
 }
 
 func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
-	if !g.knownHost(r.Host) {
-		return problem(http.StatusForbidden, "the host %.255q is not allowed: use an IP address, or add the name to the setting admin_hosts", r.Host)
-	}
-	if origin := r.Header.Get("Origin"); origin != "" {
-		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
-			return problem(http.StatusForbidden, "requests from the origin %.255q are not allowed; a proxy must pass the Host header on", origin)
-		}
-	}
-	if remote, err := netip.ParseAddrPort(r.RemoteAddr); err == nil && remote.Addr().IsLoopback() {
-		return nil
-	}
 	switch {
-	case !g.Access.Required():
+	case !g.Access.Required() && !g.knownHost(r.Host): // any token would be accepted, so none proves anything
+		return problem(http.StatusForbidden, "%s", hostAdvice(r.Host))
+	case !sameOrigin(r):
+		return problem(http.StatusForbidden, "requests from the origin %.255q are not allowed; "+
+			"a proxy must pass the Host header on", r.Header.Get("Origin"))
+	case admin.FromLoopback(r):
+		return nil
+	case !g.Access.Required() && !g.ClientCertificates:
 		return problem(http.StatusForbidden, "without tokens this route answers on loopback only: set auth_file or auth_token_digests")
 	case g.ClientCertificates && r.TLS == nil:
 		return problem(http.StatusForbidden, "a client certificate is required: set admin_tls and present one")
@@ -119,6 +118,13 @@ func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
 	return nil
 }
 
+// sameOrigin reports whether a request comes from a page of this port, or from no page at all.
+func sameOrigin(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	u, err := url.Parse(origin)
+	return origin == "" || (err == nil && strings.EqualFold(u.Host, r.Host))
+}
+
 func (g *Gate) knownHost(hostport string) bool {
 	host, _, err := net.SplitHostPort(hostport)
 	if err != nil {
@@ -127,14 +133,46 @@ func (g *Gate) knownHost(hostport string) bool {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return true
 	}
-	same := func(name string) bool { return strings.EqualFold(name, strings.TrimSuffix(host, ".")) }
-	return same("localhost") || slices.ContainsFunc(g.Hosts, same)
+	host = strings.TrimSuffix(host, ".")
+	return strings.EqualFold(host, "localhost") || (g.IsOwnHost != nil && g.IsOwnHost(host))
+}
+
+func hostAdvice(host string) string {
+	return fmt.Sprintf("the host %.255q is not one of this node's: use an IP address, "+
+		"or add the name to the setting admin_hosts", host)
+}
+
+// missingToken returns the refusal of a request without a token. Even for an unknown host it is 401, upon which the
+// command line sends its token.
+func (g *Gate) missingToken(r *http.Request) *huma.ErrorModel {
+	text := `a token is required: send the header "Authorization: Bearer TOKEN"`
+	if !g.knownHost(r.Host) {
+		text += "; for requests without one, " + hostAdvice(r.Host)
+	}
+	return problem(http.StatusUnauthorized, "%s", text)
+}
+
+// isOpen reports whether a request for one of the admin port's own routes is served without a login.
+func (g *Gate) isOpen(r *http.Request, scope admin.Scope) bool {
+	switch scope {
+	case admin.ScopeMetrics: // Prometheus uses whatever name its service discovery has found
+		return g.OpenStatistics
+	case admin.ScopeState, admin.ScopeProfiles:
+		return g.OpenStatistics && g.knownHost(r.Host)
+	case admin.ScopePages:
+		return g.knownHost(r.Host)
+	case admin.ScopeStop:
+		return admin.FromLoopback(r) && g.knownHost(r.Host) && sameOrigin(r)
+	}
+	return false
 }
 
 func (c *caller) checkScope(r *http.Request, scope admin.Scope) error {
 	op := "HTTP " + r.Pattern
 	switch {
-	case scope == admin.ScopeProfiles:
+	case scope == admin.ScopePages:
+		return nil
+	case scope == admin.ScopeProfiles, scope == admin.ScopeStop:
 		return c.Check(op, access.Need{Action: access.ManageCluster})
 	case c.Monitors():
 		return nil
@@ -149,6 +187,9 @@ func (c *caller) checkScope(r *http.Request, scope admin.Scope) error {
 
 // Authorize is an admin.Authorizer that applies the API's checks to the admin port's other routes.
 func (g *Gate) Authorize(w http.ResponseWriter, r *http.Request, scope admin.Scope) (visible func(topic, group string) bool, ok bool) {
+	if g.isOpen(r, scope) {
+		return nil, true
+	}
 	who, refusal := g.authenticate(r)
 	if refusal == nil {
 		err := who.checkScope(r, scope)

@@ -4,12 +4,14 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/admin"
 )
 
 func TestGate_RequestsFromOtherHosts(t *testing.T) {
@@ -35,6 +37,63 @@ func TestGate_RequestsFromOtherHosts(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer t")
 		if _, refusal := c.gate.admit(r); (refusal == nil) != c.admitted {
 			t.Errorf("%s: refusal %v", c.name, refusal)
+		}
+	}
+}
+
+func TestGate_WhoMayUseTheAdminPortsOwnRoutes(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	rules, err := access.Parse(fmt.Appendf(nil, `{"users": [
+		{"name": "root", "token_digests": ["%x"], "admin": ["*"]},
+		{"name": "monitor", "token_digests": ["%x"], "monitor": true}]}`,
+		sha256.Sum256([]byte("root")), sha256.Sum256([]byte("monitor"))))
+	if err != nil {
+		t.Fatal(err)
+	}
+	users, nobody := access.New(access.Options{Logger: log, Rules: rules}), access.New(access.Options{Logger: log})
+	var (
+		noUsers      = &Gate{Access: nobody, OpenStatistics: true}
+		certificates = &Gate{Access: nobody, ClientCertificates: true}
+		protected    = &Gate{Access: users}
+		keptOpen     = &Gate{Access: users, OpenStatistics: true}
+	)
+	const local, remote, own, foreign = "127.0.0.1:1", "192.0.2.1:1", "localhost", "rebound.example"
+	const ok, unauthorized, forbidden = http.StatusOK, http.StatusUnauthorized, http.StatusForbidden
+	for i, c := range []struct {
+		gate                      *Gate
+		scope                     admin.Scope
+		from, host, token, origin string
+		want                      int
+	}{
+		{noUsers, admin.ScopeProfiles, remote, own, "", "", ok},
+		{noUsers, admin.ScopeProfiles, local, foreign, "", "", forbidden},
+		{noUsers, admin.ScopeState, local, foreign, "any", "", forbidden},
+		{noUsers, admin.ScopePages, local, foreign, "", "", forbidden},
+		{noUsers, admin.ScopeMetrics, remote, foreign, "", "", ok},
+		{noUsers, admin.ScopeStop, local, own, "", "", ok},
+		{noUsers, admin.ScopeStop, local, own, "", "http://" + foreign, forbidden},
+		{noUsers, admin.ScopeStop, remote, own, "any", "", forbidden},
+		{certificates, admin.ScopeState, remote, own, "", "", forbidden},
+		{protected, admin.ScopeState, local, own, "", "", unauthorized},
+		{protected, admin.ScopeMetrics, remote, foreign, "", "", unauthorized},
+		{protected, admin.ScopeMetrics, remote, foreign, "monitor", "", ok},
+		{protected, admin.ScopePages, remote, own, "", "", ok},
+		{protected, admin.ScopeStop, local, own, "", "", ok},
+		{protected, admin.ScopeStop, remote, own, "", "", unauthorized},
+		{protected, admin.ScopeStop, remote, own, "monitor", "", forbidden},
+		{protected, admin.ScopeStop, remote, foreign, "root", "", ok},
+		{keptOpen, admin.ScopeState, remote, own, "", "", ok},
+		{keptOpen, admin.ScopeState, remote, foreign, "", "", unauthorized},
+		{keptOpen, admin.ScopeState, remote, foreign, "root", "", ok},
+		{keptOpen, admin.ScopeStop, remote, own, "", "", unauthorized},
+	} {
+		r := httptest.NewRequest(http.MethodGet, "http://"+c.host+"/", nil) // never sent
+		r.RemoteAddr = c.from
+		r.Header.Set("Authorization", "Bearer "+c.token)
+		r.Header.Set("Origin", c.origin)
+		w := httptest.NewRecorder()
+		if _, admitted := c.gate.Authorize(w, r, c.scope); w.Code != c.want || admitted != (c.want == ok) {
+			t.Errorf("case %d: status %d, want %d: %s", i, w.Code, c.want, w.Body)
 		}
 	}
 }
