@@ -62,6 +62,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		for _, text := range append(inv.Warnings, certificateWarnings(&inv.Config)...) {
 			fmt.Fprintf(stderr, "mortard: %s\n", text)
 		}
+		for _, text := range inv.Config.UpgradeNotes() {
+			fmt.Fprintf(stderr, "mortard: changed in 0.10.0: %s\n", text)
+		}
 		_, err := fmt.Fprintf(stdout, "the configuration is valid: %s, clients at %s, admin at %s, data in %s\n",
 			describeNode(&inv.Config), inv.Config.ListenClient, inv.Config.ListenAdmin, inv.Config.DataDir)
 		return err
