@@ -22,6 +22,8 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=10001:10001 /out/empty /data
 COPY --from=build --chown=10001:10001 /out/empty /var/lib/mortarmq
 COPY --from=build --chown=10001:10001 /out/empty /tmp
+# Without -v, the messages then still outlive the container.
+VOLUME /data
 USER 10001:10001
 # Clients, peers and admin; then the usual ports for MORTAR_LISTEN_WS, MORTAR_LISTEN_KAFKA and MORTAR_LISTEN_ROCKETMQ,
 # which are off by default.

@@ -67,7 +67,7 @@ func stageImage(t *testing.T) *image {
 	check(t, os.Chmod(img.root, 0o755))
 	for line := range strings.Lines(final) {
 		switch instruction, args, _ := strings.Cut(strings.TrimSpace(line), " "); instruction {
-		case "", "#", "EXPOSE":
+		case "", "#", "EXPOSE", "VOLUME":
 		case "COPY":
 			img.copy(t, strings.Fields(strings.TrimPrefix(args, "--from=build")))
 		case "USER":
