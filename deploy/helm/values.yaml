@@ -1,6 +1,6 @@
 # docs/reference/helm.md explains these values.
 
-# Required, as in registry.example/mortarmq:v0.9.0.
+# Required, as in registry.example/mortarmq:v0.10.0.
 image: ""
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []

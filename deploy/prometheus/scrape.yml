@@ -4,9 +4,11 @@
   # topics, ask for totals, and name the topics that should keep theirs. alerts.yml says what each rule needs.
   # params: {scope: [totals], topic: ['orders.*']}
   # For the latency histograms of some topics, add to params: latency: [orders, 'payments.*']
+  # A broker with users needs a token. Create one with: mortarmq users add prometheus --monitor --file users.json
+  # authorization: {credentials_file: /etc/prometheus/mortarmq/prometheus.token}
   static_configs:
     - targets: ['127.0.0.1:7190']  # for a cluster, list all three nodes
-# For a cluster from mortarmq cluster init, use this job instead, with that command's ca.crt and prometheus.token.
+# With a certificate, an admin port off loopback needs HTTPS. mortarmq cluster init has written both files of this job.
 # The token's user has "monitor": true, so it cannot read messages.
 # - job_name: mortarmq
 #   scheme: https
