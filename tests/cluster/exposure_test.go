@@ -5,11 +5,13 @@ import (
 	"crypto/x509"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -47,11 +49,14 @@ func TestExposure_ACertificateEncryptsThePeerLinksNodeByNode(t *testing.T) {
 	harness.Check(t, load.Finish(t.Context(), NothingLeft(t.Context(), r.Nodes, o.Topic)))
 }
 
-// listenEverywhere makes a node's admin port one that other hosts could reach.
-func listenEverywhere(t *testing.T, n *site.Node) {
-	_, port, err := net.SplitHostPort(n.AdminAddr)
-	harness.Check(t, err)
-	n.Config["listen_admin"] = "0.0.0.0:" + port
+// listenEverywhere binds the admin ports to every interface. Their numbers must be free on all of them, so they lie
+// between those of the harness and those of outgoing connections.
+func listenEverywhere(f *site.Fixture) {
+	first := 30_000 + rand.N(2000)
+	for i, n := range f.Nodes {
+		port := strconv.Itoa(first + i)
+		n.AdminAddr, n.Config["listen_admin"] = net.JoinHostPort(f.Site.Host, port), "0.0.0.0:"+port
+	}
 }
 
 // statusOf sends a GET with a Host header and a token, either of which may be empty.
@@ -90,8 +95,8 @@ func TestExposure_UsersAndACertificateProtectTheAdminPort(t *testing.T) {
 	users := writeUsers(t, filepath.Join(dir, "users.json"), "ops")
 	for _, n := range f.Nodes {
 		maps.Copy(n.Config, site.Config{"tls_cert_file": cert, "tls_key_file": key, "auth_file": users})
-		listenEverywhere(t, n)
 	}
+	listenEverywhere(f)
 	f.Start()
 	leader := f.Leader()
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}
