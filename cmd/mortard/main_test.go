@@ -30,6 +30,23 @@ func TestRun_CheckConfigStartsNothing(t *testing.T) {
 	}
 }
 
+func TestRun_CheckConfigNamesTheUsersAndSettingsThatChange(t *testing.T) {
+	users := filepath.Join(t.TempDir(), "users.json")
+	harness.Check(t, os.WriteFile(users, []byte(`{"users": [
+		{"name": "worker", "token_digests": ["`+strings.Repeat("1", 64)+`"], "consume": ["orders"]},
+		{"name": "billing", "token_digests": ["`+strings.Repeat("2", 64)+`"], "consume": ["orders"], "groups": ["b"]}
+	]}`), 0o600))
+	var out, errs bytes.Buffer
+	harness.Check(t, run(t.Context(), []string{"--auth-file", users, "--check-config"}, &out, &errs))
+	for text, want := range map[string]bool{
+		`user "worker"`: true, `"groups": ["*"]`: true, `"admin_auth": false`: true, "billing": false, "peer_tls": false,
+	} {
+		if strings.Contains(errs.String(), text) != want {
+			t.Errorf("want %s mentioned: %v\n%s", text, want, &errs)
+		}
+	}
+}
+
 func TestRun_VersionNamesTheBackend(t *testing.T) {
 	var out bytes.Buffer
 	if err := run(context.Background(), []string{"--version"}, &out, io.Discard); err != nil {

@@ -14,6 +14,9 @@ func (c *Config) UpgradeNotes() (notes []string) {
 			notes = append(notes, note)
 		}
 	}
+	if rules, _ := c.AccessRules(); rules != nil { // Validate has reported any error
+		notes = append(notes, rules.NarrowedUsers()...)
+	}
 	return notes
 }
 
