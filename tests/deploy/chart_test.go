@@ -88,16 +88,25 @@ func render(t *testing.T, values string) objects {
 	return parseObjects(t, stdout)
 }
 
-// checkConfigurations has mortard check what each pod and the hook would read.
-func checkConfigurations(t *testing.T, o objects) {
+// podFiles is a directory that stands in for a pod's file system.
+type podFiles string
+
+func (p podFiles) write(t *testing.T, name string, text any) string {
+	path := filepath.Join(string(p), name)
+	check(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	check(t, os.WriteFile(path, fmt.Append(nil, text), 0o600))
+	return path
+}
+
+// localize moves the paths of a configuration into the directory.
+func (p podFiles) localize(config any) string {
+	return strings.NewReplacer(`"/etc/`, `"`+string(p)+`/etc/`, `"/var/`, `"`+string(p)+`/var/`).Replace(config.(string))
+}
+
+// mountSecrets writes the Secrets that a broker's pod mounts.
+func mountSecrets(t *testing.T, o objects) podFiles {
 	t.Helper()
-	dir := t.TempDir()
-	write := func(name string, text any) string {
-		path := filepath.Join(dir, name)
-		check(t, os.MkdirAll(filepath.Dir(path), 0o700))
-		check(t, os.WriteFile(path, fmt.Append(nil, text), 0o600))
-		return path
-	}
+	files := podFiles(t.TempDir())
 	pod := field(o["StatefulSet/mortarmq"], "spec", "template", "spec")
 	mountPaths := map[any]any{}
 	for _, mount := range field(pod, "containers", 0, "volumeMounts").([]any) {
@@ -107,17 +116,24 @@ func checkConfigurations(t *testing.T, o objects) {
 		name, _ := field(volume, "secret", "secretName").(string)
 		data, _ := field(o["Secret/"+name], "data").(map[string]any)
 		for key := range data {
-			write(fmt.Sprint(mountPaths[field(volume, "name")], "/", key), o.secret(t, name, key))
+			files.write(t, fmt.Sprint(mountPaths[field(volume, "name")], "/", key), o.secret(t, name, key))
 		}
 	}
-	config := strings.NewReplacer(`"/etc/`, `"`+dir+`/etc/`, `"/var/`, `"`+dir+`/var/`)
-	file := write("mortard.json", config.Replace(field(o["ConfigMap/mortarmq"], "data", "mortard.json").(string)))
+	return files
+}
+
+// checkConfigurations has mortard check what each pod and the hook would read.
+func checkConfigurations(t *testing.T, o objects) {
+	t.Helper()
+	files := mountSecrets(t, o)
+	write := func(name string, text any) string { return files.write(t, name, text) }
+	file := write("mortard.json", files.localize(field(o["ConfigMap/mortarmq"], "data", "mortard.json")))
 	for node := range field(o["StatefulSet/mortarmq"], "spec", "replicas").(int) {
 		mustRun(t, exec.Command(site.Mortard(), "--config", file, "--node-id", fmt.Sprint(node), "--check-config"))
 	}
 
 	hook := field(o["Job/mortarmq-check-values"], "spec", "template", "metadata", "annotations")
-	file = write("hook.json", config.Replace(field(hook, "mortarmq.dev/config").(string)))
+	file = write("hook.json", files.localize(field(hook, "mortarmq.dev/config")))
 	mustRun(t, exec.Command(site.Mortard(), "--config", file, "--check-config"))
 	cli := site.Program(t, "mortarmq")
 	if o["Secret/mortarmq-check-values"] != nil {

@@ -34,7 +34,7 @@ func leaves(path string, value any) map[string]any {
 
 // intendedDifferences are parts of the paths at which the chart has more than the manifests, or does it another way.
 var intendedDifferences = []string{
-	// Helm's own bookkeeping, and a ServiceMonitor in place of annotations for Prometheus.
+	// Helm's own bookkeeping.
 	".metadata.annotations.", ".labels.app.kubernetes.io/instance",
 	"-kafka.metadata.labels", "-external.metadata.labels",
 	"Budget/mortarmq.metadata.labels", "Policy/mortarmq.metadata.labels",

@@ -43,7 +43,7 @@ func startGroupSite(t *testing.T) groupSite {
 	auth := authFile(t, map[string]grants{
 		"root": allGrants, "operator": {"admin": {"*"}}, "reader": {"consume": {"*"}}, "worker": {"consume": {"jobs"}},
 	})
-	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth, "peer_tls": true}})
+	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth}})
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker", f.Site.Host)
 	for _, n := range f.Nodes {
@@ -173,12 +173,12 @@ func stuckKeyIsNamedOnlyToConsumers(s groupSite) {
 		}
 	}
 	s.api.eventually("GET topics/jobs/partitions/0/messages/17001/trace", "groups.0.stall.sequence=1")
-	anybody := callerOf(s.t, s.Node(s.leader), "")
+	operator := callerOf(s.t, s.Node(s.leader), "operator")
 	for route, want := range map[string]string{
 		"/metrics": `mortarmq_group_stalled{group="workers",reason="stuck_key",topic="jobs"} 1`,
 		"/healthz": "true", "/groups": "stuck_key", "/stats?topic=jobs": "stuck_key",
 	} {
-		if body := anybody.ok("GET "+route, "").body; !strings.Contains(body, want) || strings.Contains(body, key) {
+		if body := operator.ok("GET "+route, "").body; !strings.Contains(body, want) || strings.Contains(body, key) {
 			s.t.Errorf("%s lacks %s or has the key", route, want)
 		}
 	}

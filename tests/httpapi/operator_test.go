@@ -184,7 +184,7 @@ func TestLists_AreSortedByTimeLagAcrossPages(t *testing.T) {
 // With TLS on the client port alone, requests are relayed without their tokens.
 func TestNode_AFollowerRelaysToTheLeaderWithTheCallersGrants(t *testing.T) {
 	t.Parallel()
-	config := map[string]any{"tls_optional": true, "auth_file": authFile(t, users)}
+	config := map[string]any{"tls_optional": true, "peer_tls": false, "auth_file": authFile(t, users)}
 	config["tls_cert_file"], config["tls_key_file"] = testca.New(t).Issue("broker", "127.0.0.1")
 	cluster := site.Start(t, site.Options{Nodes: 3, Config: config, Admin: asRoot})
 	id := cluster.Leader()

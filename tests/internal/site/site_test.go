@@ -52,10 +52,10 @@ func TestFixture_RestartsABrokerWithTLSAndTokens(t *testing.T) {
 		t.Errorf("got %+v, %v; want the sums of one group", sums, err)
 	}
 
-	f.Nodes[0].Admin.Token = ""
+	f.Nodes[0].Admin.Token = "wrong"
 	f.Restart()
 	if err := f.Broker().Fetch("/stats", io.Discard); err == nil || !strings.Contains(err.Error(), "401") {
-		t.Errorf("without the token: got %v, want status 401", err)
+		t.Errorf("with another token: got %v, want status 401", err)
 	}
 	f.Stop(0)
 }

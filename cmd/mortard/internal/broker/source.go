@@ -52,7 +52,7 @@ type source struct {
 
 func newSource(c *config.Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
-	s.privateNames = c.AdminAuth
+	s.privateNames = c.HasTokens() || c.RequiresClientCerts()
 	s.peers.Store(&c.Peers)
 	s.diagnostics = diagnostics{
 		config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs)),
