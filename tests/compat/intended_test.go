@@ -21,6 +21,9 @@ type intendedBreak struct {
 
 var intendedBreaks = []intendedBreak{
 	{report: `^auth check.*: is ".*(shop|prometheus)\*`, step: "Give `groups` to each user"},
+	{report: `^admin-auth: is "auto", was "false"`, step: "statistics and profiles need a login"},
+	{report: `^admin-tls: is "auto", was "false"`, step: "an admin port off loopback requires HTTPS"},
+	{report: `^peer-tls: is "auto", was "false"`, step: "a node encrypts its peer links"},
 }
 
 // compareInterface is compare for what programs use. It passes a break that has an upgrade step.
