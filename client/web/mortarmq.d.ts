@@ -15,32 +15,34 @@ export interface ConnectOptions {
   /** A class that implements the standard WebSocket API. The default is the global one. */
   WebSocket?: (new (url: string, protocol: string) => object) | undefined;
   /**
-   * Reconnect automatically after the first connection has succeeded. Subscriptions rejoin their groups. Each publish gets an explicit
-   * partition and a producer sequence, so the broker stores a resend once. At most 32,768 publishes or 64 MiB may be pending per topic.
+   * By default the client reconnects, once its first connection has succeeded. Subscriptions rejoin their groups, and
+   * publishes are resent and stored once. At most 1,048,576 publishes or 256 MiB may be pending per topic. With false,
+   * the client ends with its connection, and resends nothing.
    */
   reconnect?: boolean | undefined;
-  /** With `reconnect`, the milliseconds for which a call is retried. The default is 120,000. */
+  /** The milliseconds for which a call is retried, unless `reconnect` is false. The default is 120,000. */
   retryTimeout?: number | undefined;
 }
 
 /**
- * Connects to a broker's WebSocket port. Given an array, it searches the URLs for the cluster's leader for about 10 seconds. Pass the
- * URL of a load balancer in an array too.
+ * Connects to a broker's WebSocket port. For a cluster, give the URLs of all nodes, or that of a load balancer. It
+ * searches them for the leader for about 10 seconds. With `reconnect: false`, it does so only for an array.
  */
 export function connect(urls: string | URL | ReadonlyArray<string | URL>, options?: ConnectOptions): Promise<Connection>;
 
 /** A connection to a broker. */
 export interface Connection {
   /**
-   * Resolves with the cause when the connection ends, which includes a change of leader. With `reconnect`, it ends only on `close`, a refused
-   * token or a subscription that cannot rejoin, such as one whose group was deleted. It never rejects.
+   * Resolves with the cause when the client ends: on `close`, a refused token, or a subscription that cannot rejoin,
+   * such as one whose group was deleted. With `reconnect: false`, so does a lost connection or a change of leader. It
+   * never rejects.
    */
   readonly closed: Promise<BrokerError | ConnectionError>;
   /** Called when the broker cannot deliver a subscription's next message. The default logs to the console. */
   onerror: (error: BrokerError) => void;
-  /** With `reconnect`, called when the connection is lost. */
+  /** Called when the client begins to reconnect. Without it, an outage of more than 3 s is logged to the console. */
   ondisconnect?: ((cause: BrokerError | ConnectionError) => void) | undefined;
-  /** With `reconnect`, called when there is a connection again. */
+  /** Called when there is a connection again. */
   onreconnect?: (() => void) | undefined;
   /** Looks up an existing topic. */
   topic(name: string): Promise<Topic>;

@@ -648,11 +648,11 @@ function timeoutError(message) {
 
 // src/producer.js
 var WINDOW = 1024;
-var MAX_PENDING = 32768;
-var MAX_PENDING_BYTES = 64 * 1024 * 1024;
+var MAX_PENDING = 1024 * 1024;
+var MAX_PENDING_BYTES = 256 * 1024 * 1024;
 function checkPending({ name, pending, pendingBytes }, message) {
   if (pending.size >= MAX_PENDING || pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
-    throw new RangeError(`too much is waiting to be published to ${name}: the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
+    throw new RangeError(`too much is waiting to be published to ${name}: the limit is ${MAX_PENDING} messages or 256 MiB; await earlier publishes`);
   }
 }
 var Producer = class {
@@ -689,7 +689,7 @@ var Producer = class {
     this.running = true;
     await void 0;
     while (this.pending.size > 0) {
-      let flight = [...this.pending].slice(0, WINDOW);
+      let flight = this.nextFlight();
       this.lastError = void 0;
       while (flight.length > 0) {
         const { connection } = this.session;
@@ -698,6 +698,13 @@ var Producer = class {
       }
     }
     this.running = false;
+  }
+  nextFlight() {
+    const flight = [];
+    for (const p of this.pending) {
+      if (flight.push(p) === WINDOW) break;
+    }
+    return flight;
   }
   /**
    * Sends a flight once and returns what is still unsettled.
@@ -2488,6 +2495,7 @@ function defaultName() {
 
 // src/session.js
 var FIRST_BACKOFF = 100;
+var LOG_OUTAGE_AFTER = 3e3;
 var MAX_BACKOFF = 2e3;
 var Session = class {
   /**
@@ -2591,11 +2599,21 @@ var Session = class {
       const cause = await old.closed;
       if (this.cause) break;
       queueMicrotask(() => this.ondisconnect?.(cause));
+      const stopTimer = after(LOG_OUTAGE_AFTER, () => this.logOutage(cause));
       await this.reconnect();
+      stopTimer();
       for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
       for (const pause of this.pauses) pause.abort();
     }
     return this.cause;
+  }
+  /**
+   * Keeps a worker that is cut off from looking idle.
+   * @param {Error} cause
+   */
+  logOutage(cause) {
+    if (this.ondisconnect || this.cause) return;
+    console.error(`the connection to the broker was lost, and none of the given URLs leads to a leader yet: ${cause}`);
   }
   async reconnect() {
     for (let backoff = FIRST_BACKOFF; !this.cause; backoff = Math.min(2 * backoff, MAX_BACKOFF)) {
@@ -2669,7 +2687,7 @@ async function connect(urls, {
   token = "",
   name,
   WebSocket: socketClass = globalThis.WebSocket,
-  reconnect = false,
+  reconnect = true,
   retryTimeout = 12e4
 } = {}) {
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");

@@ -11,7 +11,7 @@ export { BrokerError, ConnectionError } from "./wire.js";
 
 /** @type {typeof import("../mortarmq.js").connect} */
 export async function connect(urls, {
-  token = "", name, WebSocket: socketClass = globalThis.WebSocket, reconnect = false, retryTimeout = 120000,
+  token = "", name, WebSocket: socketClass = globalThis.WebSocket, reconnect = true, retryTimeout = 120000,
 } = {}) {
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");
   const Socket = /** @type {typeof WebSocket} */ (socketClass);

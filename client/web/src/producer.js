@@ -8,8 +8,8 @@ import { BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf, mayBeStor
 /** @import { Session } from "./session.js" */
 
 const WINDOW = 1024; // how many resends the broker recognizes
-const MAX_PENDING = 32768;
-const MAX_PENDING_BYTES = 64 * 1024 * 1024;
+const MAX_PENDING = 1024 * 1024;
+const MAX_PENDING_BYTES = 256 * 1024 * 1024;
 
 /**
  * @typedef {object} Pending
@@ -28,7 +28,7 @@ const MAX_PENDING_BYTES = 64 * 1024 * 1024;
 export function checkPending({ name, pending, pendingBytes }, message) {
   if (pending.size >= MAX_PENDING || pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
     throw new RangeError(`too much is waiting to be published to ${name}: ` +
-      `the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
+      `the limit is ${MAX_PENDING} messages or 256 MiB; await earlier publishes`);
   }
 }
 
@@ -77,7 +77,7 @@ export class Producer {
     this.running = true;
     await undefined; // publishes of the same turn share a flight
     while (this.pending.size > 0) {
-      let flight = [...this.pending].slice(0, WINDOW);
+      let flight = this.nextFlight();
       this.lastError = undefined;
       while (flight.length > 0) {
         const { connection } = this.session;
@@ -86,6 +86,14 @@ export class Producer {
       }
     }
     this.running = false;
+  }
+
+  nextFlight() {
+    const flight = [];
+    for (const p of this.pending) {
+      if (flight.push(p) === WINDOW) break;
+    }
+    return flight;
   }
 
   /**

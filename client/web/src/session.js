@@ -1,10 +1,10 @@
-// The client with the reconnect option: the interface of a connection, over a series of them.
+// The client, unless reconnect is off: the interface of a connection, over a series of them.
 
 import { OncePublisher } from "./once.js";
 import { Outgoing } from "./outgoing.js";
 import { Producer } from "./producer.js";
 import { Subscription } from "./subscription.js";
-import { RETRY, sleep } from "./timers.js";
+import { RETRY, after, sleep } from "./timers.js";
 import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, TopicOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
@@ -12,6 +12,7 @@ import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } f
 /** @import { Connection } from "./connection.js" */
 
 const FIRST_BACKOFF = 100;
+const LOG_OUTAGE_AFTER = 3000;
 const MAX_BACKOFF = 2000; // below the 3 s for which the broker keeps a disconnected member
 
 export class Session {
@@ -121,11 +122,22 @@ export class Session {
       const cause = await old.closed;
       if (this.cause) break;
       queueMicrotask(() => this.ondisconnect?.(cause));
+      const stopTimer = after(LOG_OUTAGE_AFTER, () => this.logOutage(cause));
       await this.reconnect();
+      stopTimer();
       for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
       for (const pause of this.pauses) pause.abort();
     }
     return this.cause;
+  }
+
+  /**
+   * Keeps a worker that is cut off from looking idle.
+   * @param {Error} cause
+   */
+  logOutage(cause) {
+    if (this.ondisconnect || this.cause) return;
+    console.error(`the connection to the broker was lost, and none of the given URLs leads to a leader yet: ${cause}`);
   }
 
   async reconnect() {

@@ -3,9 +3,10 @@ import assert from "node:assert/strict";
 
 const [module, url, token] = process.argv.slice(2);
 const { connect, BrokerError, ConnectionError } = await import(module);
+const connectOnce = () => connect(url, { token, reconnect: false });
 
 await assert.rejects(connect(url, { token: "wrong" }), (e) => e instanceof BrokerError && e.code === 0x0006);
-await assert.rejects(connect("ws://127.0.0.1:1"), ConnectionError);
+await assert.rejects(connect("ws://127.0.0.1:1", { reconnect: false }), ConnectionError);
 
 const mq = await connect(["ws://127.0.0.1:1", url], { token }); // one of the nodes is gone
 await assert.rejects(connect([url], { token: "wrong" }), (e) => e.code === 0x0006);
@@ -45,7 +46,7 @@ const moves = (async () => {
   const handled = [];
   let lost;
   for (let i = 0; i < 3; i++) {
-    const m = await connect(url, { token });
+    const m = await connectOnce();
     members.push(m);
     if (i === 0) {
       m.closed.then((why) => (lost ??= why));
@@ -65,7 +66,7 @@ const moves = (async () => {
 })();
 
 // The answer to a subscription may wait behind another request's, its notices don't. And a handler may do to a message what it likes.
-const late = await connect(url, { token });
+const late = await connectOnce();
 await late.create("late", 1);
 let lateEnded, answer;
 late.closed.then((why) => (lateEnded = why));
@@ -86,7 +87,7 @@ for (const text of ["one", "two"]) await late.publish("late", text, { key: new U
 
 // Who ends the connection in a handler gets no more, and the group gets what was on its way for the first time. Messages may be in the same piece as
 // the answer to the subscription, and handlers use what that returned.
-const ending = await connect(url, { token });
+const ending = await connectOnce();
 await ending.create("ending", 1);
 for (let i = 0; i < 10; i++) await ending.publish("ending", String(i));
 const give = ending.frame.bind(ending);
@@ -116,12 +117,12 @@ assert.deepEqual(rest, ["2 1", "3 1", "4 1", "5 1", "6 1", "7 1", "8 1", "9 1"])
 taker.close();
 
 // A member that lost its connection is the same one again, with what it had not finished; one that has left isn't.
-let cut = await connect(url, { token });
+let cut = await connectOnce();
 await cut.create("cut", 1);
 let member = await cut.subscribe("cut", "readers", () => cut.giveUp(new Error("lost")));
 await cut.publish("cut", "x").catch(() => {});
 await cut.closed;
-cut = await connect(url, { token });
+cut = await connectOnce();
 const back = await new Promise((resolve) => {
   const it = cut.subscribe("cut", "readers", async (m) => resolve([m.text(), await it]), { rejoin: member });
 });

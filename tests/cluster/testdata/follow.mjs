@@ -10,7 +10,7 @@ const handle = (m) => {
 for (;;) {
   let mq;
   try {
-    mq = await connect(urls.split(","));
+    mq = await connect(urls.split(","), { reconnect: false });
     await mq.subscribe("t", "pages", handle);
     console.log("consuming");
     console.error(await mq.closed);

@@ -12,7 +12,7 @@ async function token() {
   return (await response.json()).access_token;
 }
 
-const mq = await connect(urls, { token });
+const mq = await connect(urls, { token, reconnect: false });
 await mq.subscribe("javascript", "workers", async (message) => {
   console.log(`got ${new TextDecoder().decode(message.value)} ${message.attempt}`);
   while (!existsSync(process.env.RELEASE)) await sleep(100);

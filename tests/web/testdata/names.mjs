@@ -4,7 +4,7 @@ import { hostname } from "node:os";
 import { args, connect } from "./support.mjs";
 
 const clients = [];
-for (const options of [{}, { name: "größe", reconnect: true }, { name: "" }]) {
+for (const options of [{}, { name: "größe", reconnect: false }, { name: "" }]) {
   clients.push(await connect([args[0]], options)); // with an array it awaits a response, which follows the name
 }
 const { connections } = await (await fetch(`${args[1]}/api/v1/connections`, { headers: { connection: "close" } })).json();

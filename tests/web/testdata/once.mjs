@@ -9,7 +9,7 @@ const dedup = 3_600_000;
 const range = (n) => Array.from({ length: n }, (_, i) => i);
 
 async function open(t, topic, partitions, options) {
-  const mq = await connect(args[0], options);
+  const mq = await connect(args[0], { reconnect: false, ...options });
   t.after(() => mq.close());
   await mq.create(topic, partitions);
   return mq;

@@ -8,7 +8,7 @@ import { args, connect, faultyNetwork, until } from "./support.mjs";
  * @param {string} topic
  */
 async function open(t, topic, net = faultyNetwork()) {
-  const mq = await connect(args[0], { WebSocket: net.WebSocket });
+  const mq = await connect(args[0], { WebSocket: net.WebSocket, reconnect: false });
   t.after(() => mq.close());
   await mq.create(topic, 1);
   return mq;

@@ -13,8 +13,8 @@ const [DELETE, GROUP] = [1, 8]; // flags of DECLARE
  */
 async function open(t, topic, options = {}) {
   const net = faultyNetwork();
-  const mq = await connect(args[0], { reconnect: true, WebSocket: net.WebSocket, ...options });
-  const admin = await connect(args[0]);
+  const mq = await connect(args[0], { WebSocket: net.WebSocket, ...options });
+  const admin = await connect(args[0], { reconnect: false });
   t.after(() => [mq, admin].forEach((c) => c.close()));
   await mq.create(topic, 2);
   const publish = async (value, more) => (await mq.publish(topic, value, { partition: 0, ...more })).sequence;
@@ -96,7 +96,7 @@ test("the offline buffer is bounded, and close rejects what is in it", async (t)
   net.cut();
   await new Promise((resolve) => (mq.ondisconnect = resolve));
   const value = new Uint8Array(15 << 20);
-  const pending = [1, 2, 3, 4].map(() => assert.rejects(publish(value), ConnectionError));
+  const pending = Array.from({ length: 17 }, () => assert.rejects(publish(value), ConnectionError));
   await assert.rejects(publish(value), RangeError);
   await sub.close();
   mq.close();
@@ -124,4 +124,25 @@ test("a deleted group ends the client instead of replaying the topic", async (t)
   await admin.request(Op.DECLARE, frame(Op.DECLARE, [2, 1], Buffer.from("d"), [2, 0], [2, DELETE | GROUP], [2, 1], Buffer.from("g"), [1, 0]));
   net.cut();
   assert.equal((await mq.closed).code, 0x2005);
+});
+
+test("a long outage is logged, unless the program watches for outages itself", async (t) => {
+  const [quiet, watching] = [await open(t, "logged"), await open(t, "logged")];
+  const log = t.mock.method(console, "error", () => {});
+  watching.mq.ondisconnect = () => {};
+  for (const { net } of [watching, quiet]) {
+    net.down = true;
+    net.cut();
+  }
+  await until(() => log.mock.callCount() > 0);
+  for (const { net } of [watching, quiet]) net.down = false;
+  await Promise.all([watching.publish("x"), quiet.publish("x")]);
+  assert.equal(log.mock.callCount(), 1);
+  assert.match(log.mock.calls[0].arguments[0], /connection to the broker was lost/);
+});
+
+test("a burst need not be awaited in parts", async (t) => {
+  const { publish } = await open(t, "burst");
+  const sequences = await Promise.all(Array.from({ length: 40_000 }, () => publish("")));
+  assert.ok(sequences.every((sequence, i) => sequence === BigInt(i + 1)));
 });
