@@ -149,6 +149,7 @@ build-plain: ## build every package without io_uring
 run: CONFIGURED = $(MORTAR_CONFIG)$(findstring -config,$(ARGS))
 run: build ## start a broker on 127.0.0.1:7188 (WebSocket: 7192, Kafka: 9092, RocketMQ: 8081) with its data in ./data
 	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(CONFIGURED),,--listen-kafka auto) \
+		$(if $(MORTAR_KAFKA_ALLOW_FEWER_REPLICAS)$(CONFIGURED),,--kafka-allow-fewer-replicas) \
 		$(if $(MORTAR_LISTEN_WS)$(CONFIGURED),,--listen-ws auto) \
 		$(if $(MORTAR_LISTEN_ROCKETMQ)$(CONFIGURED),,--listen-rocketmq auto) $(ARGS)
 

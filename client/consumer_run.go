@@ -220,10 +220,10 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 				n++
 			}
 		}
-		mb.releaseLane(l, rest)
 		if mb.dispatcher.isSharedGroup {
 			handed = n
 		}
+		mb.releaseLane(l, rest)
 		clear(into[n:taken])
 	}
 	return n, nil

@@ -147,11 +147,14 @@ type GroupOptions struct {
 	// Settings is a JSON object such as {"strategy":"circle","ordered":true}. Package client/admin has typed settings.
 	// If it is empty, a new group gets the defaults and an existing group is accepted as it is.
 	Settings []byte
+	// Convert treats a group with the default settings, or a work queue that is to gain order, as one that was created
+	// without settings. Groups from before feature level 7 need it. It requires the grant to manage the group.
+	Convert bool
 
 	// These fields add to Settings, and need feature level 2. Their zero values match any group that exists.
 
 	// Shared makes the group a work queue: any number of members take single messages from all partitions, in no order
-	// unless Ordered is set. It cannot be changed later.
+	// unless Ordered is set. A work queue stays one.
 	Shared bool
 	// MaxMembers limits the members, up to 65,535. The default is the partition count but at least 10, or 1,000 in a
 	// broadcast group and 10,000 in a shared group.
@@ -203,7 +206,8 @@ func (o *GroupOptions) settings() ([]byte, error) {
 }
 
 // DeclareGroup creates a consumer group unless it exists, and reports whether it did. NewConsumer also creates a
-// missing group. The error is ErrGroupExistsMismatch if the group exists with other settings.
+// missing group. A group that was created without settings takes those of opts, and keeps its position. The error is
+// ErrGroupExistsMismatch if the group exists with other settings.
 func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts GroupOptions) (created bool, err error) {
 	m := protocol.Declare{StartPolicy: opts.Start}
 	m.Settings, err = opts.settings()
@@ -212,6 +216,9 @@ func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts Gro
 	}
 	if len(m.Settings) > 0 {
 		m.Flags = protocol.DeclareFlagSettings
+		if opts.Convert {
+			m.Flags |= protocol.DeclareFlagForce
+		}
 	}
 	t, err := c.declareGroup(ctx, "declare", topic, group, &m)
 	return err == nil && t.Created, err

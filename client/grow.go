@@ -19,12 +19,15 @@ const (
 	// ErrOutdatedClient says that a client which cannot follow added partitions uses the topic. The error names its
 	// connection.
 	ErrOutdatedClient = protocol.CodeOutdatedClient
+	// ErrKeysInUse says that moving keys to other partitions would break their order, their deduplication or their
+	// compaction. The error says what to wait for.
+	ErrKeysInUse = protocol.CodeKeysInUse
 )
 
 // GrowOptions are the options of GrowTopic.
 type GrowOptions struct {
-	// Force adds the partitions in spite of ErrOutdatedClient. Such clients then fail, at the latest when they
-	// reconnect, and must be restarted.
+	// Force adds partitions to a compacted topic with messages, although a key's new messages then no longer replace
+	// its old ones. It also overrides ErrOutdatedClient. Such clients then fail, and must be restarted.
 	Force bool
 	// DryRun makes every check and changes nothing.
 	DryRun bool
@@ -34,9 +37,9 @@ type GrowOptions struct {
 // topic already has that many. That can also happen if the connection broke after this call's first attempt had added
 // them. GrowTopic needs the admin grant, and cannot be undone.
 //
-// Stored messages stay where they are, but keys are hashed over the new count. So a key's later messages may be
-// delivered before its earlier ones. Existing groups read the new partitions from their first message. Open Producers,
-// Consumers and Readers follow within about ten seconds.
+// Stored messages stay where they are, but keys are hashed over the new count. The error is therefore ErrKeysInUse
+// while an ordered group has unfinished messages, or the topic holds the ids of messages with keys. Existing groups
+// read the new partitions from their first message. Open Producers, Consumers and Readers follow by themselves.
 //
 // A spread topic is refused with ErrSpreadTopic: it grows by shares, which mortarctl adds.
 func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16, opts GrowOptions) (int, error) {
@@ -127,6 +130,15 @@ func (n *partitionCountTracker) pollRequestIfDue(l *link.Conn, topic uint16, b *
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
+}
+
+// watchRequest returns the request that makes the broker report added partitions at once, or nil if it cannot. A
+// producer sends it on each connection, so that it does not go on hashing keys over the old count until its next poll.
+func watchRequest(l *link.Conn, topic uint16, b *topicBinding) []byte {
+	if !l.BrokerInfo.Features.Has(protocol.FeatureGrowthWatch) {
+		return nil
+	}
+	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation(), Watch: true}).AppendFrame(nil)
 }
 
 // tryHandlePollResponse reports whether a frame is the response to pollRequestIfDue's request, and records the count if

@@ -19,7 +19,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if err := mb.partitionCount.bindTopic(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
 		return false, err
 	}
-	if err := mb.subscribe(l); err != nil {
+	if err := mb.subscribe(ctx, l); err != nil {
 		if errors.Is(err, errLeftGroup) {
 			<-ctx.Done() // Close cancels ctx
 		}
@@ -53,7 +53,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 }
 
 // subscribe sends SUB and applies the response.
-func (mb *member) subscribe(l *link.Conn) error {
+func (mb *member) subscribe(ctx context.Context, l *link.Conn) error {
 	settings := mb.opts.GroupSettings
 	batched := l.BrokerInfo.Features.Has(protocol.FeatureDeliver)
 	leases := batched && l.BrokerInfo.Features.Has(protocol.FeatureLeases)
@@ -92,7 +92,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		result, err := l.AwaitResponse(protocol.OpSub)
 		if err != nil {
-			if mb.trySwitchToShared(err) {
+			if errors.Is(err, protocol.CodeSharedGroup) && mb.trySwitchToShared(ctx) {
 				continue
 			}
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
@@ -476,20 +476,6 @@ func (mb *member) logUndeliverable(cause error) {
 func (mb *member) raiseByteWindow(cause error) {
 	mb.log.Warn("raising the credit window for a large message", "cause", cause)
 	mb.credit.replaceWindow(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessageBytes))
-}
-
-// trySwitchToShared reports whether a SUB was refused because the group is shared, and if so prepares the member to
-// subscribe as a shared member. A member that has joined before does not switch, because the refusal then means that
-// its group was replaced by another.
-func (mb *member) trySwitchToShared(refusal error) bool {
-	mb.mu.Lock()
-	defer mb.mu.Unlock()
-	if mb.dispatcher.isSharedGroup || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
-		return false
-	}
-	mb.dispatcher.isSharedGroup, mb.dispatcher.lanesPerPartition, mb.slotAccount = true, 1, newSlotAccount(mb)
-	mb.credit.slotAccount = mb.slotAccount
-	return true
 }
 
 // OutlastsDenial implements link.DenialTolerantSession.

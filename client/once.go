@@ -64,7 +64,7 @@ func (o OnceOptions) Validate(records ...Record) error {
 // window, and is not compared with the first message. So after any error, the call can be repeated within the window.
 //
 // Ids are unique within a partition. A message without a key is routed by its id, always to the same partition. One
-// with a key is routed by the key, so a repeat needs the same key, and may be stored again after GrowTopic.
+// with a key is routed by the key, so a repeat needs the same key.
 // A Producer's messages neither check nor hold ids.
 //
 // The message has at most 1 MiB, and is stored with DurabilityQuorum. Concurrent calls share requests and disk flushes.

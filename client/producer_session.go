@@ -448,6 +448,11 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 		before = s.outbox.Stats().WriteCount
 	})
+	if query := watchRequest(l, s.localTopic.ID, &s.binding); query != nil && s.placement == nil {
+		s.mu.Lock()
+		s.outbox.Send(query)
+		s.mu.Unlock()
+	}
 	var oldest oldestInFlight
 	watch := newTicker(s.client.cfg.TickInterval, func() {
 		if s.awaitsResponse() {

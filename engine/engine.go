@@ -132,6 +132,7 @@ func Open(opts Options) (*Engine, error) {
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		FixedCountUser:          opts.FixedCountUser,
+		OnTopicGrown:            opts.OnTopicGrown,
 		AgingMs:                 e.clock.AgingMs,
 		Replica:                 reads,
 		Sleeper:                 sleeper,

@@ -10,7 +10,8 @@ import (
 // servedFeatures are the capabilities of protocol version 2 that the engine implements.
 const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions |
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
-	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
+	protocol.FeatureGrowth | protocol.FeatureGrowthWatch |
+	protocol.FeatureDefinitions | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume | protocol.FeatureRetries | protocol.FeatureKafkaLink |
 	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash
 

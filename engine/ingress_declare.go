@@ -26,6 +26,11 @@ func (e *Engine) DeclareRaw(ctx context.Context, m *protocol.Declare) ([]byte, e
 	return e.declareWithClient(ctx, &declareClient{done: make(chan struct{})}, m)
 }
 
+// DeclareForKafka is like DeclareRaw, for a request of a Kafka client; see coord.KafkaListener.
+func (e *Engine) DeclareForKafka(ctx context.Context, m *protocol.Declare) ([]byte, error) {
+	return e.declareWithClient(ctx, &declareClient{done: make(chan struct{}), servesKafka: true}, m)
+}
+
 // DeclareInShare is like Declare, but the request may also concern this replica group's placement ("share") of a spread
 // topic.
 func (e *Engine) DeclareInShare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
@@ -56,8 +61,11 @@ type declareClient struct {
 	err    error
 	done   chan struct{}
 
-	followsRoutes bool
+	followsRoutes, servesKafka bool
 }
+
+// ServesKafka implements coord.KafkaListener.
+func (d *declareClient) ServesKafka() bool { return d.servesKafka }
 
 // FollowsRoutes reports whether the request may concern a placement of a spread topic. It implements
 // coord.RouteFollower.

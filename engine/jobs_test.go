@@ -15,9 +15,13 @@ import (
 )
 
 func onceMessage(id string, valueBytes int, delayMs uint32) protocol.OnceMessage {
+	return onceMessageWithKey([]byte("k"), id, valueBytes, delayMs)
+}
+
+func onceMessageWithKey(key []byte, id string, valueBytes int, delayMs uint32) protocol.OnceMessage {
 	var b batch.Builder
 	b.Add(&batch.Message{
-		Key: []byte("k"), Value: make([]byte, valueBytes),
+		Key: key, Value: make([]byte, valueBytes),
 		Headers: batch.AppendHeader(batch.AppendHeaderCount(nil, 1), batch.IDHeader, []byte(id)),
 	})
 	return protocol.OnceMessage{WindowMs: 3_600_000, DelayMs: delayMs, Batch: b.Finish(nil, batch.None)}
@@ -99,7 +103,7 @@ func TestPubOnce_AnIDOutlivesItsMessageButNotItsTopic(t *testing.T) {
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	defer func() { mustClose(t, e) }()
-	p, a := newPeer(t, e), onceMessage("a", 1, 0)
+	p, a := newPeer(t, e), onceMessageWithKey(nil, "a", 1, 0) // the id of a keyed message would prevent the growth
 	topic := p.declare("t", 1).TopicID
 	p.wantOnce(topic, a, protocol.OnceStored, 1)
 	redrive := &protocol.PubBatch{TopicID: uint32(topic), Flags: protocol.PubFlagRedriven, Batch: a.Batch}

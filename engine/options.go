@@ -90,6 +90,8 @@ type Options struct {
 	// staying fixed. It returns a description of that connection, or "" if there is none. While there is one, adding
 	// partitions to the topic must be forced. It must not block.
 	FixedCountUser func(id uint16, name string) string
+	// OnTopicGrown, if set, gets a topic's new partition count before the request for it succeeds. It must not block.
+	OnTopicGrown func(id, partitions uint16)
 
 	// IOBackend is "auto", "uring" or "pread".
 	IOBackend string

@@ -58,6 +58,7 @@ const (
 	CodeBeyondEnd         ErrorCode = 0x0090
 	CodeInvalidPartitions ErrorCode = 0x0091
 	CodeOutdatedClient    ErrorCode = 0x0092
+	CodeKeysInUse         ErrorCode = 0x0093
 
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058

@@ -75,6 +75,8 @@ var codeTable = map[ErrorCode]codeInfo{
 
 	CodeInvalidPartitions: {name: "INVALID_PARTITIONS", text: "the topic cannot have that many partitions: ask for more than it has, within docs/reference/limits.md"},
 	CodeOutdatedClient:    {name: "OUTDATED_CLIENT", text: "a client that cannot follow added partitions uses the topic: upgrade or stop it"},
+	CodeKeysInUse: {name: "KEYS_IN_USE",
+		text: "more partitions would move keys that are in use: stop the producers, and wait for what the message names"},
 
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
 	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},

@@ -25,31 +25,47 @@ func (m *GrowResult) Decode(result []byte) error {
 // never refused. It also tells the broker that the connection's client expects counts to rise; a client that only wants
 // to say that sends the zero value.
 //
-//	topic_id u32 | incarnation u64 | with ForIDs, a byte of 1
+//	topic_id u32 | incarnation u64 | with ForIDs, a byte of 1; with Watch, a byte of 2
 type PartitionsQuery struct {
 	TopicID     uint32
 	Incarnation uint64
 	// ForIDs asks instead for the number of partitions over which PUB_ONCE spreads the ids of messages without a key.
 	// That number does not rise when partitions are added. It needs FeatureJobs.
 	ForIDs bool
+	// Watch makes the leader repeat its response, unrequested, whenever the topic gains partitions. A connection
+	// watches one topic. It excludes ForIDs, and needs FeatureGrowthWatch.
+	Watch bool
 }
+
+// FeatureGrowthWatch allows PartitionsQuery.Watch.
+const FeatureGrowthWatch Features = 1 << 31
+
+// The values of a PartitionsQuery's optional last byte.
+const (
+	partitionsForIDs = 1
+	partitionsWatch  = 2
+)
 
 // AppendFrame appends the whole frame.
 func (m *PartitionsQuery) AppendFrame(dst []byte) []byte {
-	var forIDs []byte
-	if m.ForIDs {
-		forIDs = []byte{1}
+	var mode []byte
+	switch {
+	case m.ForIDs:
+		mode = []byte{partitionsForIDs}
+	case m.Watch:
+		mode = []byte{partitionsWatch}
 	}
-	dst = appendHeader(dst, OpPartitions, 4+8+len(forIDs))
-	return append(be.AppendUint64(be.AppendUint32(dst, m.TopicID), m.Incarnation), forIDs...)
+	dst = appendHeader(dst, OpPartitions, 4+8+len(mode))
+	return append(be.AppendUint64(be.AppendUint32(dst, m.TopicID), m.Incarnation), mode...)
 }
 
 // Decode reads a PARTITIONS payload.
 func (m *PartitionsQuery) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpPartitions}
 	m.TopicID, m.Incarnation = r.u32("topic_id"), r.u64("incarnation")
-	m.ForIDs = r.err == nil && r.off == len(payload)-1 && payload[r.off] == 1
-	if m.ForIDs {
+	hasMode := r.err == nil && r.off == len(payload)-1
+	m.ForIDs, m.Watch = hasMode && payload[r.off] == partitionsForIDs, hasMode && payload[r.off] == partitionsWatch
+	if m.ForIDs || m.Watch {
 		r.rest()
 	}
 	return r.end()

@@ -117,9 +117,11 @@ func (m *Declare) Decode(payload []byte) error {
 		if m.Flags&^DeclareFlagDryRun != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0 {
 			r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag but DRY_RUN")
 		}
+	case m.Flags == DeclareFlagGroup|DeclareFlagSettings|DeclareFlagForce:
 	case m.Flags&(DeclareFlagGrow|DeclareFlagForce) != 0:
 		if m.Flags&^growOptions != DeclareFlagGrow {
-			r.fail("flags", r.off-2, "sets GROW or FORCE: GROW allows only FORCE and DRY_RUN besides")
+			r.fail("flags", r.off-2, "sets GROW or FORCE: GROW allows only FORCE and DRY_RUN besides, "+
+				"and FORCE needs GROW, or GROUP and SETTINGS")
 		}
 	case m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
 		(m.Flags&^purgeOptions != DeclareFlagPurge || m.Partitions != 0):

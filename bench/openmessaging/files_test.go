@@ -137,7 +137,10 @@ func dialNewBroker(t *testing.T) *kgo.Client {
 	}
 	broker, err := harness.Start(t.Context(), harness.Options{
 		Binary: binary, DataDir: filepath.Join(t.TempDir(), "data"), Kafka: true,
-		Config: map[string]any{"journal_file_bytes": 4 << 20, "tail_bytes": 4 << 20}, // for a quick start
+		Config: map[string]any{
+			"journal_file_bytes": 4 << 20, "tail_bytes": 4 << 20, // for a quick start
+			"kafka_allow_fewer_replicas": true,
+		},
 	})
 	if err != nil {
 		t.Fatal(err)

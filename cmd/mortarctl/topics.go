@@ -179,6 +179,7 @@ Running producers and consumers start to use it within seconds. It takes only me
 key, so every key keeps its partition. Kafka producers hash keys over all partitions, as in Kafka. A
 share cannot be removed or resized.
 
+If Kafka clients see the topic, it is therefore refused while an ordered group has unfinished messages.
 Kafka groups that read the topic start at offset 0 in the new partitions.
 
 With --adopt, a plain topic of the Kafka cluster's home first becomes a spread topic, with its id,
@@ -197,16 +198,13 @@ Columns: result (extended, existed or would_extend), partitions, shares.`,
 	f := c.Flags()
 	partitions := f.Uint16("partitions", 0, "number of partitions to add (default: as many as the first share has)")
 	f.BoolVar(&e.adopt, "adopt", false, "first make the home's plain topic of this name a spread topic")
-	f.BoolVar(&e.force, "force", false, "adopt although Kafka transactions wrote the topic, or the home cannot tell")
+	f.BoolVar(&e.force, "force", false, "proceed despite an ordered group's backlog, or Kafka transactions")
 	dryRun := f.Bool("dry-run", false, dryRunUsage)
-	c.PreRunE = func(*cobra.Command, []string) error {
-		if e.force && !e.adopt {
-			return errors.New("--force needs --adopt")
-		}
-		return nil
-	}
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
 		e.topic, e.group, e.partitions = args[0], args[1], int(*partitions)
+		if err := s.checkKeyOrder(ctx, e); err != nil {
+			return err
+		}
 		if *dryRun {
 			return s.previewExtension(ctx, e)
 		}

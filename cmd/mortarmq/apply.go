@@ -34,7 +34,8 @@ the flags of 'topics create' and 'groups create', and a list repeats a flag:
 apply deletes nothing. Topics, groups and settings that the file omits stay as they are, and "from" moves
 no existing group. It refuses a change that would remove messages: a lower retention, retention of unread
 messages, or new or earlier compaction, also through a Kafka config. Make such a change with
-'topics update' first. A higher partition count is applied, which moves keys and cannot be undone.
+'topics update' first. A higher partition count is applied unless 'topics update' would refuse it.
+A group that a worker created without settings becomes what the file declares, and keeps its position.
 
 apply stops at the first error, and is safe to repeat. --timeout applies to each topic and group.
 
@@ -45,6 +46,7 @@ Columns: result (created or applied), topic, group.`,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	check := c.Flags().Bool("check", false, "only check the file's keys and the form of its values, without a broker")
+	convert := c.Flags().Bool("convert", false, convertUsage)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		topics, err := readDeclarations(inv, args[0])
 		if err != nil {
@@ -58,7 +60,7 @@ Columns: result (created or applied), topic, group.`,
 			return err
 		}
 		defer broker.Close()
-		a := applier{inv: inv, broker: broker}
+		a := applier{inv: inv, broker: broker, convert: *convert}
 		err = a.applyAll(ctx, topics)
 		return errors.Join(invocation.PrintRows(inv, a.done), err)
 	})
@@ -67,9 +69,10 @@ Columns: result (created or applied), topic, group.`,
 
 // applier brings a broker's topics and groups in line with declarations.
 type applier struct {
-	inv    *invocation.Invocation
-	broker *client.Client
-	done   []applyRow
+	inv     *invocation.Invocation
+	broker  *client.Client
+	convert bool
+	done    []applyRow
 }
 
 func (a *applier) applyAll(ctx context.Context, topics []declaredTopic) error {
@@ -138,7 +141,8 @@ func (a *applier) applyGroup(ctx context.Context, topic string, g declaredGroup)
 	if err != nil {
 		return false, err
 	}
-	created, err = a.broker.DeclareGroup(ctx, topic, g.name, client.GroupOptions{Start: g.start, Settings: settings})
+	opts := client.GroupOptions{Start: g.start, Settings: settings, Convert: a.convert}
+	created, err = a.broker.DeclareGroup(ctx, topic, g.name, opts)
 	if errors.Is(err, protocol.CodeGroupExistsMismatch) && !impossible(err) {
 		err = a.broker.UpdateGroup(ctx, topic, g.name, settings)
 	}

@@ -136,13 +136,17 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	return nameSettings(settings)
 }
 
+const convertUsage = "also change the kind of a group that a worker created before feature level 7"
+
 func groupsCreate(inv *invocation.Invocation) *cobra.Command {
 	var topic, from string
 	var settings groupSettingsFlags
+	var convert bool
 	c := &cobra.Command{
 		Use:   "create GROUP --topic TOPIC",
 		Short: "Create a consumer group",
-		Long: `Create a consumer group if it does not exist. Subscribing also creates a group, with default settings.
+		Long: `Create a consumer group if it does not exist. Subscribing also creates a group. A group that was created
+without settings takes those that you give, and keeps its position and its workers.
 
 If the group exists with different settings, or was created with a different --from, the result is
 mismatch and the exit code is 4. Settings are compared only if you give at least one; omitted ones
@@ -171,6 +175,7 @@ Columns: result (created, existed or mismatch).`,
 	}
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	c.Flags().StringVar(&from, "from", "earliest", "where the group starts: earliest or latest")
+	c.Flags().BoolVar(&convert, "convert", false, convertUsage)
 	settings.add(inv, c.Flags())
 	settings.complete(inv, c)
 	cli.Keywords(c, "from", "earliest", "latest")
@@ -189,7 +194,8 @@ Columns: result (created, existed or mismatch).`,
 		if !c.Flags().Changed("from") {
 			from = ""
 		}
-		return createGroup(ctx, inv, topic, args[0], from, client.GroupOptions{Start: start, Settings: wish})
+		opts := client.GroupOptions{Start: start, Settings: wish, Convert: convert}
+		return createGroup(ctx, inv, topic, args[0], from, opts)
 	})
 	return c
 }

@@ -19,7 +19,7 @@ type growFlags struct {
 
 func (g *growFlags) add(f *pflag.FlagSet) {
 	f.Uint16VarP(&g.partitions, "partitions", "p", 0, "raise the partition count to this `number`")
-	f.BoolVar(&g.force, "force", false, "with --partitions: proceed although older clients use the topic")
+	f.BoolVar(&g.force, "force", false, "with --partitions: proceed although the topic is compacted, or has older clients")
 	f.BoolVarP(&g.yes, "yes", "y", false, "with --partitions: do not ask for confirmation")
 }
 
@@ -53,10 +53,7 @@ func (g *growFlags) run(ctx context.Context, inv *invocation.Invocation, topic s
 		return updated(inv, err)
 	}
 	inv.Note("topic %q on %s will go from %d to %d partitions, which cannot be undone; keys are hashed over the new "+
-		"count, so a key's later messages may overtake its earlier ones; in a compacted topic they may also fail "+
-		"to replace or delete them",
-		topic, inv.Server, int(g.partitions)-added, g.partitions)
-	inv.Note("a repeat of an earlier 'pub --dedup' with a key may be stored again; 'cancel' ends both")
+		"count", topic, inv.Server, int(g.partitions)-added, g.partitions)
 	switch {
 	case g.yes:
 	case !inv.Interactive():

@@ -29,6 +29,7 @@ type catalog struct {
 	retention      *retention
 	membership     *membership
 	admission      *memoryAdmission
+	growthGuard    *growthGuard
 	heldDeliveries *heldDeliveries
 	groupCatalog   *groupCatalog
 	purger         *purger

@@ -72,6 +72,8 @@ type Options struct {
 	// FixedCountUser, if set, looks for a connection that uses the given topic and assumes that its partition count
 	// never changes. It returns a description of that connection, or "" if there is none. It must not block.
 	FixedCountUser func(id uint16, name string) string
+	// OnTopicGrown, if set, gets a topic's new partition count before the request for it succeeds. It must not block.
+	OnTopicGrown func(id, partitions uint16)
 	// Ages is the clock that measures the age of messages. It is ignored if AgingMs is set. The default is a new clock
 	// that reads Now and WallMs.
 	Ages *AgeClock
@@ -305,6 +307,10 @@ func (c *Coordinator) newParts(journals Log) {
 	c.catalog.purger = &purger{
 		nodeStatus: status, meta: meta, loopPauser: loops, changes: changes, retention: c.retention,
 		journals: journals, postToCoordinator: post,
+	}
+	c.catalog.growthGuard = &growthGuard{
+		nodeStatus: status, loopPauser: loops, journals: journals, postToCoordinator: post,
+		quietWatches: map[uint16]quietWatch{},
 	}
 	c.definitionHandler = &definitionHandler{
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,

@@ -26,6 +26,16 @@ type declareRequest struct {
 	groupSpec      *groupSpec              // set if the request is about a consumer group of the topic
 	purgeBounds    []protocol.PurgeBound   // for a purge: where it ends in each partition
 	routeChange    *routeChange            // set for a SET_ROUTE
+
+	hasAwaitedCommits bool // for a GROW; see growthGuard.afterCommits
+}
+
+// KafkaListener is an optional interface of a Client that acts for Kafka's clients.
+type KafkaListener interface{ ServesKafka() bool }
+
+func (d *declareRequest) isFromKafka() bool {
+	listener, ok := d.client().(KafkaListener)
+	return ok && listener.ServesKafka()
 }
 
 // hasFlag reports whether any of the flags is set.
@@ -36,6 +46,7 @@ func (d *declareRequest) parse(m *protocol.Declare) (err error) {
 	merge, complete := d.hasFlag(protocol.DeclareFlagMerge), d.hasFlag(protocol.DeclareFlagSettings)
 	if d.hasFlag(protocol.DeclareFlagGroup) {
 		d.groupSpec = &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
+		d.groupSpec.converts = d.hasFlag(protocol.DeclareFlagForce)
 		switch err = protocol.ValidateGroup(m.Group); {
 		case err != nil:
 		case merge:

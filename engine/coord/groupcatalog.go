@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -74,11 +75,14 @@ func (c *groupCatalog) declare(d *declareRequest) error {
 		return c.nodeStatus.notFoundError(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
 			"create it or subscribe first: %w", d.groupSpec.name, d.topicName, protocol.CodeUnknownGroup))
 	case g == nil:
+		d.groupSpec.isShareGroup = d.isFromKafka()
 		return c.createAndStart(t.ID, d.groupSpec, done)
 	case d.hasFlag(protocol.DeclareFlagUpdate):
 		return c.update(d, t, g, done)
 	case d.hasFlag(protocol.DeclareFlagDescribe):
 		d.respondWithSettings(t, g.Settings.AppendJSON(nil))
+	case !d.hasFlag(protocol.DeclareFlagLookup) && d.groupSpec.declares(g):
+		return c.declareImplicit(g, d.groupSpec, done)
 	default:
 		if !d.hasFlag(protocol.DeclareFlagLookup) {
 			c.membership.resetIdleTime(g.ID)
@@ -145,6 +149,8 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	if spec.settings != nil {
 		m.Settings = *spec.settings
 	}
+	m.Implicit = (spec.isShareGroup || (len(spec.namedSettings) == 0 && m.Settings.IsDefault())) &&
+		c.features.finalizedLevel() >= feature.ImplicitGroups.Level
 	if err := cmp.Or(
 		c.features.checkGroupSettings(&m.Settings), c.checkQueueLimitsAllowed(topic, &m.Settings),
 	); err != nil {
@@ -225,15 +231,65 @@ func (c *groupCatalog) update(d *declareRequest, t *metadata.Topic, g *metadata.
 		done(nil)
 		return nil
 	}
-	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags),
-		c.spreadRules.checkClientMayChange(t))
+	if !g.Implicit || !g.Settings.NeedsDeclaration(&s) {
+		err = g.CheckSetGroup(&s)
+	}
+	err = cmp.Or(err, metadata.CheckNewTags(s.Tags, g.Settings.Tags), c.spreadRules.checkClientMayChange(t))
 	if err != nil {
 		return err
 	}
 	return c.changeSettings(g, &s, done)
 }
 
+// declareImplicit gives a group that has no settings those of a client's SUB or DECLARE.
+func (c *groupCatalog) declareImplicit(g *metadata.Group, spec *groupSpec, done func(error)) error {
+	s := *spec.settings
+	if spec.namedSettings["paused"] == nil {
+		s.Paused = g.Settings.Paused
+	}
+	err := cmp.Or(metadata.CheckNewTags(s.Tags, nil), c.spreadRules.checkClientMayChange(c.meta.Topic(g.Topic)))
+	if err != nil {
+		return err
+	}
+	return c.proposeDeclaration(g, &s, done)
+}
+
+// proposeDeclaration gives a group new settings, which may make it a work queue, or add order per key to one.
+func (c *groupCatalog) proposeDeclaration(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
+	if err := cmp.Or(
+		c.features.require(feature.ImplicitGroups), c.features.checkGroupSettings(s), s.Validate(),
+		c.checkQueueLimitsAllowed(g.Topic, s),
+	); err != nil {
+		return err
+	}
+	logged := func(err error) {
+		if err == nil {
+			c.opts.Logger.Info("a consumer group without settings was declared", logevent.GroupDeclared.Attr(),
+				"group", g.Name, "topic", c.meta.Topic(g.Topic).Name, "settings", string(s.AppendJSON(nil)))
+		}
+		done(err)
+	}
+	if s.Shared && !g.Settings.Shared {
+		conversion := &queueConversion{
+			metaLog: c.metaLog, membership: c.membership, topicChanges: c.topicChanges, groupChanges: c.groupChanges,
+			group: g, done: logged,
+		}
+		return conversion.start(s)
+	}
+	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeclared{Group: g.ID, Settings: *s}, func() error {
+		c.membership.applySettings(g)
+		if s.ByKey() {
+			c.loopPauser.ensurePaused().OnKeyOrderAdded(g.ID)
+		}
+		return nil
+	}, logged)
+}
+
+// changeSettings replaces a group's settings. The caller decides whether the group may change its kind.
 func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
+	if g.Settings.NeedsDeclaration(s) {
+		return c.proposeDeclaration(g, s, done)
+	}
 	if err := cmp.Or(
 		g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkQueueLimitsAllowed(g.Topic, s),
 	); err != nil {

@@ -16,11 +16,27 @@ type groupSpec struct {
 	// isBroadcast is set if the request is for a broadcast group. It must match the existing group, even if the request
 	// has no settings. wantsWorkQueue is set if a SUB has the SHARED flag.
 	isBroadcast, wantsWorkQueue bool
+	// converts is set by the flag FORCE, which says that the group may be implicit although it is not marked.
+	converts bool
+	// isShareGroup is set if Kafka's listener creates the group, whose settings are then only Kafka's defaults.
+	isSub, isShareGroup bool
+}
+
+// declares reports whether the request is the first declaration of g, and so gives g its settings. A mere subscription
+// may not make the group drop messages that its other members expect.
+func (w *groupSpec) declares(g *metadata.Group) bool {
+	if s := w.settings; s == nil || (w.isSub && (len(s.Tags) > 0 || s.MaxAge != 0 || s.IdleExpiry != 0)) {
+		return false
+	}
+	if g.Settings.Shared { // only the order cannot be set by an update
+		return (g.Implicit || w.converts) && g.Settings.NeedsDeclaration(w.settings)
+	}
+	return len(w.namedSettings) > 0 && !w.isBroadcast && (g.Implicit || (w.converts && g.Settings.IsDefault()))
 }
 
 // groupSpecOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
 func groupSpecOf(m *protocol.Sub) (*groupSpec, error) {
-	w := &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
+	w := &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy, isSub: true}
 	w.isBroadcast, w.wantsWorkQueue = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
 	if m.Flags&protocol.SubFlagSettings == 0 {
 		return w, (&metadata.GroupSettings{Broadcast: w.isBroadcast, Shared: w.wantsWorkQueue}).Validate()
@@ -47,7 +63,7 @@ func (w *groupSpec) parseSettings(b []byte) error {
 // group.
 func (w *groupSpec) checkWorkQueueFlag(g *metadata.Group) error {
 	shared := w.wantsWorkQueue || (w.settings != nil && w.settings.Shared)
-	if g != nil {
+	if g != nil && !w.declares(g) {
 		shared = g.Settings.Shared
 	}
 	switch {

@@ -26,6 +26,16 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	if t == nil {
 		return c.nodeStatus.notFoundError(errUnknownTopic(d.topicName))
 	}
+	if !d.hasAwaitedCommits && d.partitionCount > t.Partitions {
+		d.hasAwaitedCommits = true
+		c.growthGuard.afterCommits(func(err error) {
+			if err == nil && d.needsResponse() {
+				err = c.declare(d)
+			}
+			d.respondIfError(err)
+		})
+		return nil
+	}
 	cursors, err := c.meta.CheckGrowth(t, d.partitionCount, c.pendingPartitionCount, c.membership.reservedCursorCount)
 	if err != nil {
 		return err
@@ -44,6 +54,9 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	if err == nil {
 		err = c.admission.checkGrowth(t, result.Added, cursors)
 	}
+	if err == nil && result.Added > 0 {
+		err = c.growthGuard.check(d, t)
+	}
 	if err != nil || result.Added == 0 || d.hasFlag(protocol.DeclareFlagDryRun) {
 		respond(err)
 		return nil
@@ -55,7 +68,9 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
 				logevent.PartitionsAdded.Attr(), "topic", t.Name, "partitions", t.Partitions, "added", result.Added)
 			c.membership.growTopic(t)
-			c.warnIfIDsAreHeld(t)
+			if c.opts.OnTopicGrown != nil {
+				c.opts.OnTopicGrown(t.ID, t.Partitions)
+			}
 		}
 		respond(err)
 	})
@@ -111,14 +126,5 @@ func (m *membership) growTopic(t *metadata.Topic) {
 	for _, h := range m.groupsOfTopic(t.ID) {
 		m.loopPauser.ensurePaused().OnPartitionsAdded(h.id)
 		m.deliverGroupEvent(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
-	}
-}
-
-// warnIfIDsAreHeld logs that a topic which has grown may no longer recognize repeats. An id is held in its message's
-// partition, to which the message's key may no longer lead.
-func (c *catalog) warnIfIDsAreHeld(t *metadata.Topic) {
-	if ids := c.membership.loopPauser.ensurePaused().DedupIDCount(t.ID); ids > 0 {
-		c.opts.Logger.Warn("the topic holds message ids; a repeat of a message with a key may now be stored again",
-			logevent.DedupKeysMoved.Attr(), "topic", t.Name, "ids", ids)
 	}
 }

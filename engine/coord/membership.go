@@ -60,6 +60,10 @@ type groupRunner struct {
 	// at which the next one is logged.
 	handoverTimeoutCount uint64
 	nextHandoverLogAt    time.Duration
+	// isRetired is set once a mutation that removes all members is proposed; see queueConversion. The machine's own
+	// changes may not follow that in the log. onVacated, if set, is called when no member has a partition any more.
+	isRetired bool
+	onVacated func()
 }
 
 const (
@@ -216,13 +220,17 @@ func (m *membership) deliverGroupEvent(h *groupRunner, ev *group.Event) {
 	fx.Reset()
 	m.effectsPool = append(m.effectsPool, fx)
 	m.updateDeadline(h)
+	if vacated := h.onVacated; vacated != nil && h.machine.Vacated() {
+		h.onVacated = nil
+		vacated()
+	}
 }
 
 func (m *membership) applyEffect(h *groupRunner, e *group.Effect, fx *group.Effects) {
 	s := m.subsByUniqueID[e.Session]
 	switch e.Kind {
 	case group.Propose:
-		if !m.proposeChanges(h, e.Changes) {
+		if h.isRetired || !m.proposeChanges(h, e.Changes) {
 			h.machine.Step(m.nodeStatus.leaseNow, &group.Event{Kind: group.Refused}, fx)
 		}
 	case group.Answer:

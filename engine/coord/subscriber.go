@@ -150,8 +150,13 @@ func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 		}
 		return b.groupCatalog.createForClient(s.Topic, spec, retry)
 	}
-	if err := cmp.Or(g.CheckSameKind(spec.isBroadcast), spec.checkWorkQueueFlag(g),
-		b.groupCatalog.checkSameSettings(spec, g)); err != nil {
+	if err := cmp.Or(g.CheckSameKind(spec.isBroadcast), spec.checkWorkQueueFlag(g)); err != nil {
+		return err
+	}
+	if spec.declares(g) {
+		return b.groupCatalog.declareImplicit(g, spec, retry)
+	}
+	if err := b.groupCatalog.checkSameSettings(spec, g); err != nil {
 		return err
 	}
 	if spec.isBroadcast && s.rejoinMemberID == 0 {

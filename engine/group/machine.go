@@ -270,6 +270,8 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 		m.idleClock.unusedSince = now
 	case Grow:
 		m.growPartitions(now, ev.Partitions, fx)
+	case Vacate:
+		m.revokeAll(now, fx)
 	}
 	m.updateIdleClock(now)
 }
@@ -280,7 +282,7 @@ func (m *Machine) handleEventAfterDeletion(ev *Event, fx *Effects) {
 	case Join, Rejoin, Heartbeat, Leave:
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup,
 			Text: "the group was deleted: SUB again"})
-	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used, Grow:
+	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used, Grow, Vacate:
 	}
 }
 

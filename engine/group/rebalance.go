@@ -300,12 +300,7 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 		if p.awaitsRevoke() {
 			continue
 		}
-		m.setPendingNotice(now, p, protocol.NoticeRevoke)
-		if mb := m.memberByID(p.owner); p.assignConfirmed && mb != nil && mb.sessionID != 0 {
-			fx.add(Effect{Kind: Drain, Session: mb.sessionID, Member: mb.id, Partition: p.partition,
-				OwnershipEpoch: p.ownershipEpoch})
-		}
-		m.sendNotice(now, p, fx)
+		m.revoke(now, p, fx)
 	}
 }
 

@@ -160,6 +160,9 @@ const (
 	Used
 	// Grow tells the machine that the topic's partition count has risen to Partitions.
 	Grow
+	// Vacate revokes every partition, so that the members can finish their messages before the machine is replaced;
+	// see Machine.Vacated. The caller must refuse all later proposals, and pass no more joins or rejoins.
+	Vacate
 )
 
 // Event is one input of a Machine. Which fields are used depends on Kind.

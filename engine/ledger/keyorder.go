@@ -126,7 +126,7 @@ func (k *keyChains) finishAndUnblockNext(seq Sequence, now time.Duration) {
 	}
 }
 
-// blockUntilKeysKnown is called after replay, for order per key. Keys are not persisted, so it blocks the waiting
+// blockUntilKeysKnown starts order per key for open messages. Keys are not persisted, so it blocks the waiting
 // messages of w until Cursor.Learn has supplied their keys. It returns nil if no keys are needed.
 func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 	if !w.opts.ByKey || w.openCount == 0 || mutant.Is("keys-not-rebuilt") {
@@ -140,6 +140,10 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 	r.waitingHeap = r.waitingHeap[:0]
 	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldestUnfinishedSeq(), unknownKeysEnd: w.nextFresh}
 }
+
+// BeginKeyOrder prepares a cursor whose group may just have gained order per key. Its open messages were sent without
+// regard to their keys, so they wait until those are read, as after a restart. Those in flight stay so.
+func BeginKeyOrder(c *Cursor) { c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries) }
 
 // Unread returns the oldest open message whose key the cursor does not know, as happens after a restart. The delivery
 // loop must read that message and pass its key to Learn. Messages that are being dead-lettered need their key too.

@@ -126,10 +126,21 @@ func (s *State) CheckCursors(n, pending int) error {
 	return nil
 }
 
+// Advice for a request that asks for another kind of group than the one that exists.
+const (
+	convertAdvice = `to change its kind and keep its position, add --convert to "mortarmq groups create" or ` +
+		`"mortarmq apply"`
+	replaceGroupAdvice = ": use another name, or stop its members and delete it (mortarmq groups delete), " +
+		"which forgets what it has finished"
+)
+
 // CheckSetGroup checks new settings for a group that exists. The error wraps the code to respond with.
 func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	if settings.Broadcast != g.Settings.Broadcast {
 		return fmt.Errorf("group %q can't change its broadcast setting, because the cursors differ: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
+	}
+	if g.Settings.isConvertible(settings) {
+		return fmt.Errorf("group %q is of another kind: %s: %w", g.Name, convertAdvice, protocol.CodeGroupExistsMismatch)
 	}
 	if settings.Shared != g.Settings.Shared {
 		return fmt.Errorf("group %q can't change its shared setting: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
@@ -160,14 +171,14 @@ func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 	if settings == nil || settings.Equal(&g.Settings) {
 		return nil
 	}
-	const replace = ": use another name, or stop its members and delete it (mortarmq groups delete), " +
-		"which forgets what it has finished"
 	advice := "give the same settings or none, or change them (mortarmq groups update)"
 	switch has := &g.Settings; {
+	case has.isConvertible(settings):
+		advice = convertAdvice
 	case settings.Shared && !has.Shared:
-		advice = "it cannot become a work queue" + replace
+		advice = "it cannot become a work queue" + replaceGroupAdvice
 	case settings.Shared != has.Shared || settings.Broadcast != has.Broadcast || settings.ByKey() != has.ByKey():
-		advice = "shared, broadcast and a work queue's order cannot be changed" + replace
+		advice = "shared, broadcast and a work queue's order cannot be changed" + replaceGroupAdvice
 	}
 	return fmt.Errorf("group %q exists with %s, not with %s: %s: %w",
 		g.Name, describeGroupSettings(&g.Settings), describeGroupSettings(settings),

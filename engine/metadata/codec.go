@@ -47,7 +47,7 @@ func (m *TopicDeleted) appendFields(dst []byte) []byte { return bigEndian.Append
 func (m *GroupCreated) appendFields(dst []byte) []byte {
 	dst = bigEndian.AppendUint16(dst, m.Group)
 	dst = bigEndian.AppendUint16(dst, m.Topic)
-	dst = append(dst, byte(m.Policy))
+	dst = appendStartPolicy(dst, m.Policy, m.Implicit)
 	dst = appendString(dst, m.Name)
 	return appendString(dst, m.Settings.AppendJSON(nil))
 }
@@ -121,8 +121,9 @@ func DecodeMutation(b []byte) (Mutation, error) {
 	case TypeTopicDeleted:
 		m = &TopicDeleted{Topic: r.U16()}
 	case TypeGroupCreated:
-		x := &GroupCreated{Group: r.U16(), Topic: r.U16(), Policy: r.readStartPolicy(), Name: r.readName()}
-		x.Settings = r.readGroupSettings()
+		x := &GroupCreated{Group: r.U16(), Topic: r.U16()}
+		x.Policy, x.Implicit = r.readStartPolicy()
+		x.Name, x.Settings = r.readName(), r.readGroupSettings()
 		m = x
 	case TypeGroupDeleted:
 		m = &GroupDeleted{Group: r.U16()}
@@ -143,6 +144,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		x := &GroupChanged{Group: r.U16()}
 		x.Settings = r.readGroupSettings()
 		m = x
+	case TypeGroupDeclared:
+		m = &GroupDeclared{Group: r.U16(), Settings: r.readGroupSettings()}
 	case TypeTopicChanged:
 		x := &TopicChanged{Topic: r.U16()}
 		x.Settings = r.readTopicSettings()
@@ -225,14 +228,6 @@ func (r *fieldReader) readName() string { return string(r.readBytes(maxNameLen))
 
 func (r *fieldReader) readTopicCreated() *TopicCreated {
 	return &TopicCreated{Topic: r.U16(), Partitions: r.U16(), Name: r.readName(), Settings: r.readTopicSettings()}
-}
-
-func (r *fieldReader) readStartPolicy() protocol.StartPolicy {
-	p := protocol.StartPolicy(r.U8())
-	if p > protocol.StartLatest {
-		r.fail("start policy %d", p)
-	}
-	return p
 }
 
 func (r *fieldReader) readTopicSettings() TopicSettings {

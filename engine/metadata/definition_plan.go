@@ -116,6 +116,8 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 	for _, g := range s.groupsInScope(t, w.scope, w.groupName) {
 		i, wanted := w.groupIndexByName[g.Name]
 		switch {
+		case wanted && g.Implicit && g.DefinedID == w.groups[i].idInDefinition:
+			// The group is kept, also by a write of a new group, which may carry its first declaration.
 		case w.scope == protocol.DefinitionNewGroup && !t.Reserves(g):
 			return nil
 		case wanted && !w.groups[i].canReuseLocalGroup(t, g):
@@ -161,6 +163,8 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 // must be deleted and created again.
 func (w *TargetGroup) canReuseLocalGroup(t *Topic, g *Group) bool {
 	switch {
+	case g.DefinedID == w.idInDefinition && g.Settings.NeedsDeclaration(&w.Settings):
+		return true // the same group has changed its kind; see GroupDeclared
 	case g.Settings.Broadcast != w.Settings.Broadcast || g.Settings.Shared != w.Settings.Shared,
 		g.Settings.ByKey() != w.Settings.ByKey():
 		return false

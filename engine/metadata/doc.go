@@ -33,6 +33,9 @@
 //	16 write fence     on u8 (0 or 1)
 //	17 topic grown     topic u16, partitions u16
 //	18 Kafka home changed  length u32, a kafkahome.State as canonical JSON
+//	19 group declared  group u16, settings str (canonical JSON)
+//
+// From feature level 7, the top bit of a start policy says that the group is implicit; see Group.Implicit.
 //
 // mutation_id and leader_epoch are not in the mutation: they are the sequence and the leader_epoch of the record that
 // carries it. Decoding is strict: what it accepts re-encodes to the same bytes, except that topic settings with Kafka

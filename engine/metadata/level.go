@@ -21,6 +21,7 @@ func (s *State) applyFeatureLevel(m *FeatureLevel) error {
 	if !s.reusesTopicIDs() {
 		s.collectDeletedTopicIDs()
 	}
+	s.exemptTopicsFromKafkaChecks(m.Level)
 	s.finalizedFeatureLevel = m.Level
 	return nil
 }

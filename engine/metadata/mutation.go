@@ -25,6 +25,7 @@ const (
 	TypeWriteFence
 	TypeTopicGrown
 	TypeKafkaHomeChanged
+	TypeGroupDeclared
 )
 
 func (t Type) String() string {
@@ -53,6 +54,8 @@ func (t Type) String() string {
 		return "leader changed"
 	case TypeGroupChanged:
 		return "group changed"
+	case TypeGroupDeclared:
+		return "group declared"
 	case TypeTopicChanged:
 		return "topic changed"
 	case TypeTopicTrimmed:
@@ -97,6 +100,7 @@ type GroupCreated struct {
 	Policy   protocol.StartPolicy
 	Name     string
 	Settings GroupSettings
+	Implicit bool // see Group.Implicit
 }
 
 // GroupDeleted removes a group.

@@ -23,6 +23,7 @@ import (
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
 //	version 6: see addedPartitionsSnapshotVersion
 //	version 7: see kafkaHomeSnapshotVersion
+//	feature level 7: see predatesKafkaChecksBit and implicitBit
 //
 // The lowest version that can hold the state is written, so that older brokers can read it. Topics, groups and members
 // are sorted by id, and trimmed partitions by topic and number, so equal states have equal bytes.
@@ -69,7 +70,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	for _, t := range topics {
 		dst = bigEndian.AppendUint16(dst, t.ID)
 		dst = bigEndian.AppendUint16(dst, t.Partitions)
-		dst = bigEndian.AppendUint32(dst, t.CreatedEpoch)
+		dst = bigEndian.AppendUint32(dst, t.encodeCreatedEpoch())
 		dst = appendString(dst, t.Name)
 		dst = appendString(dst, t.Settings.storedJSON())
 	}
@@ -133,7 +134,7 @@ func (s *State) readTrimmedPartitions(r *fieldReader) {
 func (g *Group) appendSnapshot(dst []byte) []byte {
 	dst = bigEndian.AppendUint16(dst, g.ID)
 	dst = bigEndian.AppendUint16(dst, g.Topic)
-	dst = append(dst, byte(g.Policy))
+	dst = appendStartPolicy(dst, g.Policy, g.Implicit)
 	dst = bigEndian.AppendUint32(dst, g.CreatedEpoch)
 	dst = appendString(dst, g.Name)
 	dst = appendString(dst, g.Settings.AppendJSON(nil))
@@ -171,8 +172,9 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	s.lastMutationID, s.leaderEpoch, s.leaderNodeID = r.U64(), r.U32(), r.U16()
 	s.highestTopicID, s.highestGroupID = r.U16(), r.U16()
 	for range r.readCount(minEncodedTopicLen) {
-		t := &Topic{ID: r.U16(), Partitions: r.U16(), CreatedEpoch: r.U32(), Name: r.readName()}
-		t.Settings = r.readTopicSettings()
+		t := &Topic{ID: r.U16(), Partitions: r.U16()}
+		t.decodeCreatedEpoch(r.U32())
+		t.Name, t.Settings = r.readName(), r.readTopicSettings()
 		s.checkDecodedTopic(&r, t)
 		if r.Bad {
 			break
@@ -232,8 +234,9 @@ func (s *State) checkDecodedTopic(r *fieldReader, t *Topic) {
 }
 
 func (s *State) readGroup(r *fieldReader) *Group {
-	g := &Group{ID: r.U16(), Topic: r.U16(), Policy: r.readStartPolicy(), CreatedEpoch: r.U32(), Name: r.readName()}
-	g.Settings = r.readGroupSettings()
+	g := &Group{ID: r.U16(), Topic: r.U16()}
+	g.Policy, g.Implicit = r.readStartPolicy()
+	g.CreatedEpoch, g.Name, g.Settings = r.U32(), r.readName(), r.readGroupSettings()
 	g.MembershipEpoch, g.AssignmentEpoch = r.U32(), r.U32()
 	g.LastOwnership, g.LastMember = r.U64(), r.U64()
 	s.checkDecodedGroup(r, g)

@@ -41,6 +41,7 @@ type Topic struct {
 	firstSeqByPartition []uint64
 	groups              sortedList[*Group] // the groups that read the topic
 	deleted             bool
+	predatesKafkaChecks bool // see State.SkipsKafkaChecks
 }
 
 // First returns the lowest sequence of a partition that has not been removed, which is 1 if the partition was never
@@ -65,6 +66,10 @@ type Group struct {
 	CreatedEpoch uint32
 	Name         string
 	Settings     GroupSettings
+	// Implicit is set while a group that was created without settings has not been given any. Such a group takes the
+	// settings of its first declaration, instead of refusing them as a mismatch. The queue of a Kafka share group is
+	// implicit too.
+	Implicit bool
 	// DefinedID identifies the group in a spread topic's definition, and is the same in all placements. It is 0 if the
 	// group is in no definition.
 	DefinedID uint64
@@ -247,6 +252,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		s.leaderNodeID = m.Node
 	case *GroupChanged:
 		err = s.applyGroupChanged(m)
+	case *GroupDeclared:
+		err = s.applyGroupDeclared(m)
 	case *TopicChanged:
 		err = s.applyTopicChanged(m)
 	case *TopicTrimmed:
@@ -383,7 +390,7 @@ func (s *State) applyGroupCreated(epoch uint32, m *GroupCreated) error {
 	}
 	s.addGroup(&Group{
 		ID: m.Group, Topic: m.Topic, Policy: m.Policy, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings,
-		Parts: make([]Part, t.Partitions), DefinedID: s.markDefinitionChanged(t),
+		Implicit: m.Implicit, Parts: make([]Part, t.Partitions), DefinedID: s.markDefinitionChanged(t),
 	})
 	s.highestGroupID = max(s.highestGroupID, m.Group)
 	return nil
@@ -428,7 +435,7 @@ func (s *State) applyGroupChanged(m *GroupChanged) error {
 	case g.Settings.Broadcast != m.Settings.Broadcast || g.Settings.Shared != m.Settings.Shared:
 		return invalidMutationError("group %d changes its broadcast or shared setting", m.Group)
 	}
-	g.Settings = m.Settings
+	g.Settings, g.Implicit = m.Settings, g.Implicit && g.Settings.equalApartFromPause(m.Settings)
 	s.markDefinitionChanged(s.topics[g.Topic])
 	return nil
 }

@@ -36,6 +36,8 @@ type Adopted struct {
 	HasScheduleHeaders bool
 	// HeadersVary, which is valid only then, is set unless all messages have the same list of headers.
 	HeadersVary bool
+	// HasNullKey is set if some message has no key. An empty key counts as a key.
+	HasNullKey bool
 }
 
 // Adopt makes a batch of a body that a Kafka producer encoded. value holds HeaderLen bytes of any content, which are
@@ -151,14 +153,15 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 		if i == 0 || m.TimeMs > h.MaxTimeMs {
 			h.MaxTimeMs = m.TimeMs
 		}
+		a.HasNullKey = a.HasNullKey || m.Key == nil
 		h.PayloadLen += len(m.Key) + len(m.Value)
 		body, i = body[n:], i+1
 		switch { // the next messages are probably like this one
 		case tags.index != nil:
 		case !found.hasReservedName:
-			body, i = h.skimMessages(body, i, maxKey, nil)
+			body, i = h.skimMessages(body, i, maxKey, a.HasNullKey, nil)
 		case repeats:
-			body, i = h.skimMessages(body, i, maxKey, m.Headers)
+			body, i = h.skimMessages(body, i, maxKey, a.HasNullKey, m.Headers)
 		}
 	}
 	if len(body) != 0 {

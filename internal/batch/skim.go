@@ -10,8 +10,9 @@ import (
 // that is empty, they must have no headers or ordinary ones. It returns the rest of body and the index of the message
 // there. It refuses nothing: whatever it stops at is left to the general decoder.
 //
-// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen.
-func (h *Header) skimMessages(body []byte, index, maxKey int, repeated Headers) (rest []byte, next int) {
+// MaxTimeMs must already cover the earlier messages. maxKey is at most MaxKeyLen. It stops at a message without a key,
+// unless nullKeys is set.
+func (h *Header) skimMessages(body []byte, index, maxKey int, nullKeys bool, repeated Headers) (rest []byte, next int) {
 	// Varints are loaded as words, which may reach beyond the message. Up to the key, no load ends after maxPrefix.
 	const word, maxPrefix = 4, 3 + 1 + 3 + 3 + 4
 	le := binary.LittleEndian
@@ -29,6 +30,8 @@ func (h *Header) skimMessages(body []byte, index, maxKey int, repeated Headers) 
 		keyLen, n := 0, 1
 		if body[off] != nullLength {
 			keyLen, n = smallVarint(le.Uint32(body[off:]))
+		} else if !nullKeys {
+			break
 		}
 		off += n + keyLen
 		if delta < 0 || found != index || keyLen < 0 || keyLen > maxKey || off >= end {

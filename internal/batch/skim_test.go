@@ -81,7 +81,7 @@ func checkSkimming(t *testing.T, headers Headers) {
 		}
 		got := Header{Count: first + rng.IntN(6), BaseTimeMs: oneOf[int64](rng, -1, 1e12, math.MaxInt64), MaxTimeMs: 9}
 		want := got
-		rest, next := got.skimMessages(slices.Clip(body), first, maxKey, headers)
+		rest, next := got.skimMessages(slices.Clip(body), first, maxKey, true, headers)
 		for i := first; i < next; i++ {
 			var m Message
 			n, index := decodeAny(body, &want, &m)

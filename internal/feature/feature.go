@@ -85,6 +85,9 @@ var (
 	ImplicitGroups = Feature{"implicit-groups", 7, "a group that was created without settings can be declared later"}
 	RestorePoints  = Feature{"restore-points", 7, "a restore records where each partition ended, and pauses retention"}
 	KafkaStarts    = Feature{"kafka-starts", 7, "a Kafka group's lag before its first commit survives a restart"}
+
+	KeylessIDs  = Feature{"keyless-ids", 7, "ids of messages without a key do not delay adding partitions"}
+	KafkaChecks = Feature{"kafka-checks", 7, "new topics refuse the timestamps and missing keys that Kafka refuses"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -97,7 +100,7 @@ func All() []Feature {
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
 		SavedLeases, ImportedTimes, SparseBatches, TimeIndex, PublishOnce, Cancel, QueueLimits, OperatorMarks,
-		KeyHash, ImplicitGroups, RestorePoints, KafkaStarts,
+		KeyHash, ImplicitGroups, RestorePoints, KafkaStarts, KeylessIDs, KafkaChecks,
 	}
 }
 

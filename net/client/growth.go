@@ -26,6 +26,8 @@ var topicNameHashSeed = maphash.MakeSeed()
 type usedTopicSet struct {
 	// followsPartitionGrowth is set once the client has sent PARTITIONS.
 	followsPartitionGrowth atomic.Bool
+	// watched is the topic whose growth the client wants announced, or nil.
+	watched atomic.Pointer[coord.Topic]
 	// recentIDs caches ids that are in idsAndNameHashes, indexed by their low bits, so that a publish takes no lock. It
 	// belongs to the loop.
 	recentIDs [8]uint16
@@ -105,12 +107,29 @@ func (c *conn) handlePartitions(payload []byte) {
 	var result protocol.PartitionsResult
 	t := c.srv.topicOf(m.TopicID, m.Incarnation)
 	if t != nil && (c.grants == nil || c.session.Allowed(access.Need{Action: access.Describe, Topic: t.Name})) {
+		if m.Watch {
+			c.usedTopics.watched.Store(t)
+			// Growth that was announced before the watch began is in the registry by now.
+			t = cmp.Or(c.srv.topicOf(m.TopicID, t.Incarnation), t)
+		}
 		result.Partitions = t.Partitions
 		if m.ForIDs {
 			result.Partitions -= t.Added
 		}
 	}
 	c.Complete(c.newRequestNumber(), result.AppendOK(nil))
+}
+
+// AnnounceGrowth sends a topic's new partition count to the connections that watch it. It is for engine.Options. Any
+// goroutine may call it.
+func (s *Server) AnnounceGrowth(id, partitions uint16) {
+	frame := (&protocol.PartitionsResult{Partitions: partitions}).AppendOK(nil)
+	for _, c := range s.registry.list() {
+		if t := c.usedTopics.watched.Load(); t != nil && t.ID == id && s.topicOf(uint32(id), t.Incarnation) != nil {
+			c.Push(frame)
+			c.Flush()
+		}
+	}
 }
 
 // FixedCountUser describes the oldest connection that has used a topic and cannot follow added partitions, or returns

@@ -208,6 +208,9 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 		need.Action = access.DescribeGroup
 	case group:
 		need.Action, change = access.CreateGroup, createGroup
+		if m.Flags&protocol.DeclareFlagForce != 0 { // it can change a group that was declared
+			need.Action, change = access.ManageGroup, updateGroup
+		}
 	case group | protocol.DeclareFlagUpdate:
 		need.Action, change = access.ManageGroup, updateGroup
 	case group | protocol.DeclareFlagDelete:

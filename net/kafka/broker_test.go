@@ -196,7 +196,7 @@ func (c *testConn) expectClosed(why string) {
 }
 
 func createRequest(name string, partitions int32, configs ...string) *kmsg.CreateTopicsRequest {
-	t := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: partitions, ReplicationFactor: 3}
+	t := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: partitions, ReplicationFactor: 1}
 	for i := 0; i < len(configs); i += 2 {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: configs[i], Value: &configs[i+1]})
 	}

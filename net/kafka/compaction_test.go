@@ -165,7 +165,8 @@ func (l *keyedLog) update(settings string) error {
 }
 
 func TestCompaction_EveryKindOfReadGetsTheSurvivors(t *testing.T) {
-	l := startCompacted(t)
+	l := &keyedLog{testBroker: startWithOlderTopic(t, "t", "cleanup.policy", "compact", "max.compaction.lag.ms", "1")}
+	l.connect()
 	rng, names := rand.New(rand.NewPCG(1, 1)), slices.Sorted(maps.Keys(codecs))
 	for round := range 3 {
 		for range 60 {

@@ -48,6 +48,9 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.quorumSize())
 	}
 	defaults := topicDefaults(c.quorumSize())
+	if !t.SkipsKafkaChecks {
+		defaults[maxTimeAheadConfig] = strconv.Itoa(defaultMaxTimeAheadMs)
+	}
 	if t.Settings.Compaction == metadata.Compacting {
 		times := metadata.TopicSettings{}.CompactionTimes()
 		defaults[metadata.ConfigMinCompactionLag] = strconv.FormatUint(times.MinLagMs, 10)

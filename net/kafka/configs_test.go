@@ -38,8 +38,8 @@ func TestRetention_IsDormantWhileThePolicyIsCompact(t *testing.T) {
 	c.create("witness", 1)
 	// Retention visits topics in order, so it has passed the first one when it has trimmed the second.
 	for _, topic := range []string{"compacted", "witness"} {
-		for range 8 {
-			c.store(topic, encode("none", values(strings.Repeat("x", 200<<10))))
+		for i := range 8 {
+			c.store(topic, encode("none", []message{{time: 1000, key: []byte{byte(i)}, value: make([]byte, 200<<10)}}))
 		}
 		if err := native.UpdateTopic(b.ctx(), topic, []byte(`{"retention_bytes":1,"retention_ms":1000}`)); err != nil {
 			t.Fatal(err)
@@ -90,8 +90,10 @@ func TestConfigs_ValuesAreCheckedAsByKafka(t *testing.T) {
 }
 
 func TestCreateTopics_ReportsTheReplicasThatATopicReallyHas(t *testing.T) {
-	c := startBroker(t, Options{}).dial()
-	created := ask[*kmsg.CreateTopicsResponse](c, createRequest("t", 1, "min.insync.replicas", "2")).Topics[0]
+	c := startBroker(t, Options{AllowFewerReplicas: true}).dial()
+	req := createRequest("t", 1, "min.insync.replicas", "2")
+	req.Topics[0].ReplicationFactor = 3
+	created := ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 	if got := c.config("t", "min.insync.replicas"); created.ErrorCode != 0 || created.ReplicationFactor != 1 || got != "1" {
 		t.Errorf("min.insync.replicas is %s after %+v", got, created)
 	}

@@ -2,18 +2,24 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // auditOpGrowTopic is the audit log's name for CreatePartitions.
 const auditOpGrowTopic = "topic.grow"
+
+// growthRetryInterval is the pause between attempts while the engine watches a topic for active producers.
+const growthRetryInterval = 100 * time.Millisecond
 
 func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response {
 	if len(req.Topics) > maxAdminEntries {
@@ -85,7 +91,10 @@ func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, v
 		m.Flags |= protocol.DeclareFlagDryRun
 	}
 	var result protocol.GrowResult
-	payload, err := c.View.Engine.DeclareRaw(ctx, &m)
+	payload, err := c.View.Engine.DeclareForKafka(ctx, &m)
+	for errors.Is(err, protocol.CodeBackpressure) && ctxtime.Sleep(ctx, growthRetryInterval) == nil {
+		payload, err = c.View.Engine.DeclareForKafka(ctx, &m)
+	}
 	c.RefreshView()
 	if err == nil {
 		err = result.Decode(payload)

@@ -76,6 +76,8 @@ type Options struct {
 	TLSOptional bool
 	// AutoCreate lets a Metadata request create the topics that it names.
 	AutoCreate bool
+	// AllowFewerReplicas accepts a replication factor above the number of nodes, which Kafka refuses.
+	AllowFewerReplicas bool
 	// Sendfile sends backlogs that are in the page cache directly from their segment files, except over TLS. If a file
 	// is damaged after the broker has verified it, only consumers that check CRCs notice.
 	Sendfile bool

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
@@ -32,6 +33,8 @@ const (
 	outOfOrderText     = "the batch is neither the producer's next one nor one of its last five"
 	outcomeUnknownText = "this node stopped leading before the batch was confirmed; it may have been stored"
 )
+
+var errMissingKey = errors.New("the topic is compacted, so every record needs a key")
 
 // pendingProduce is a Produce request in progress.
 type pendingProduce struct {
@@ -315,6 +318,9 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	}
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
 		return err
+	}
+	if p.HasNullKey && t.Settings.Compaction == metadata.Compacting && !t.SkipsKafkaChecks {
+		return errMissingKey
 	}
 	if p.HasScheduleHeaders {
 		if err := c.scheduleBatch(b, &p); err != nil {

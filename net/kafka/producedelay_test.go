@@ -29,7 +29,7 @@ func header(name string, value any) kmsg.Header {
 }
 
 func job(headers ...kmsg.Header) message {
-	return message{time: 1000, value: []byte("job"), headers: headers}
+	return message{time: 1000, key: []byte("k"), value: []byte("job"), headers: headers}
 }
 
 // jobsDelayedBy returns a message for each delay in milliseconds.
@@ -84,7 +84,7 @@ func TestDelay_EachRecordOfABatchGetsItsOwn(t *testing.T) {
 	for codec := range codecs {
 		for _, count := range []int{len(records), len(records) - 2} { // with and without excess headers
 			topic := fmt.Sprint(codec, count)
-			c.create(topic, 1)
+			c.create(topic, 1, maxTimeAheadConfig, fmt.Sprint(int64(1)<<60))
 			var sent, want []message
 			for _, r := range records[:count] {
 				r.headers = slices.Concat(r.headers, r.request)

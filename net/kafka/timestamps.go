@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -10,8 +11,11 @@ import (
 )
 
 // maxTimeAheadConfig is the topic config that limits how far a producer's timestamps may be ahead of the broker's
-// clock.
-const maxTimeAheadConfig = "message.timestamp.after.max.ms"
+// clock. defaultMaxTimeAheadMs is Kafka's default for it.
+const (
+	maxTimeAheadConfig    = "message.timestamp.after.max.ms"
+	defaultMaxTimeAheadMs = 60 * 60 * 1000
+)
 
 var errFutureTimestamp = errors.New("a timestamp is too far in the future")
 
@@ -24,14 +28,23 @@ func usesAppendTime(t *coord.Topic) bool {
 // maxTimeAheadConfig allows. The limit exists because one message from the future closes a stream processor's windows,
 // and the processor then drops the following messages as late.
 func checkTimeAhead(t *coord.Topic, latestMs int64, clock *wallclock.Clock) error {
-	text := t.Settings.Kafka.Get(maxTimeAheadConfig)
-	if text == "" || usesAppendTime(t) {
-		return nil
-	}
-	now := clock.Confirmed().UnixMilli()
-	if limit, err := strconv.ParseInt(text, 10, 64); err == nil && latestMs > now && latestMs-now > limit {
+	limit := maxTimeAheadMs(t)
+	if now := clock.Confirmed().UnixMilli(); latestMs > now && latestMs-now > limit && !usesAppendTime(t) {
 		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
 			errFutureTimestamp, latestMs-now, maxTimeAheadConfig, limit)
 	}
 	return nil
+}
+
+// maxTimeAheadMs returns the value of maxTimeAheadConfig that applies to a topic.
+func maxTimeAheadMs(t *coord.Topic) int64 {
+	if text := t.Settings.Kafka.Get(maxTimeAheadConfig); text != "" {
+		if limit, err := strconv.ParseInt(text, 10, 64); err == nil {
+			return limit
+		}
+	}
+	if t.SkipsKafkaChecks {
+		return math.MaxInt64
+	}
+	return defaultMaxTimeAheadMs
 }

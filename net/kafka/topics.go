@@ -111,7 +111,8 @@ func (c *conn) reportFailedChange(change access.Change, err error) (r refusal) {
 		r.code = api.ErrInvalidTopic
 	case protocol.CodeInvalidTopic:
 		r.code = api.ErrInvalidConfig
-	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled, protocol.CodeOutdatedClient:
+	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled, protocol.CodeOutdatedClient,
+		protocol.CodeKeysInUse:
 		r.code = api.ErrPolicyViolation
 	case protocol.CodeStorageHighWatermark, protocol.CodeMetadataQuarantined, protocol.CodeInternal:
 		r.code = api.ErrKafkaStorageError
@@ -210,7 +211,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 // returns the number of partitions. A valid replica assignment has no other effect, because every node stores every
 // partition.
 func (c *conn) newTopicPartitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
-	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
+	n, assigned, nodes := int(asked.NumPartitions), asked.ReplicaAssignment, len(c.s.nodeEndpoints())
 	if n == -1 {
 		n = cmp.Or(len(assigned), c.s.opts.DefaultPartitions)
 	}
@@ -221,6 +222,9 @@ func (c *conn) newTopicPartitionCount(asked *kmsg.CreateTopicsRequestTopic) (uin
 		return 0, refuse(api.ErrInvalidReplicationFactor, "use -1 or a positive replication factor; either means all nodes")
 	case n < 1 || n > metadata.MaxPartitionsPerTopic:
 		return 0, refuse(api.ErrInvalidPartitions, "use 1 to %d partitions, or -1 for the default", metadata.MaxPartitionsPerTopic)
+	case int(asked.ReplicationFactor) > nodes && !c.s.opts.AllowFewerReplicas:
+		return 0, refuse(api.ErrInvalidReplicationFactor, "the replication factor %d is above the number of nodes, "+
+			"%d: use -1, or set kafka_allow_fewer_replicas on a development broker", asked.ReplicationFactor, nodes)
 	}
 	seen := make([]bool, len(assigned))
 	for _, a := range assigned {

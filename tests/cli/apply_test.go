@@ -21,7 +21,7 @@ func TestApply_CreatesUpdatesAndDeletesNothing(t *testing.T) {
 	apply := func(topics string) string { return run(t, d, 0, "", "apply", declarations(t, topics)) }
 
 	const first = `"a": {}, "t": {"partitions": 2, "retention": "7d", "retention-bytes": "1GiB",
-		"groups": {"w": {"shared": true, "max-attempts": 9, "tags": ["x", "y"]}, "plain": {}}}`
+		"groups": {"w": {"shared": true, "max-attempts": 9, "tags": ["x", "y"]}, "plain": {"lease": "1m"}}}`
 	wantOutput(t, apply(first), "created\ta\t\ncreated\tt\t\ncreated\tt\tplain\ncreated\tt\tw\n")
 	wantOutput(t, apply(first), "applied\ta\t\napplied\tt\t\napplied\tt\tplain\napplied\tt\tw\n")
 	run(t, d, 0, "", "pub", "a", "kept")

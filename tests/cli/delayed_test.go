@@ -73,24 +73,12 @@ func TestCancel_ACopyCanLeaveCancelledJobsOut(t *testing.T) {
 	wantOutput(t, succeed(t, d, "sub copy --exit-empty"), "charge-50\n")
 }
 
-func TestOnce_AddingPartitionsWarnsOnlyATopicWithIDsInTheLog(t *testing.T) {
-	t.Parallel()
-	d := startQueue(t, "", "--shared")
-	succeed(t, d, "topics update t --partitions 2 --yes")
-	succeed(t, d, "pub t job --key alice --id a --dedup 1h")
-	_, said := runBoth(t, d, 0, "", "topics", "update", "t", "--partitions", "3", "--yes")
-	if !strings.Contains(said, "may be stored again") {
-		t.Errorf("the command says: %s", said)
-	}
-	await.Equal(t, "the log has one warning", 1, func() int { return strings.Count(d.Log(), "dedup.keys_moved") })
-}
-
 func TestCancel_EndsBothCopiesOfAJobWhoseKeyHasMoved(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, "", "--shared")
 	const job = " --key alice --id a"
-	succeed(t, d, "pub t old --dedup 1h --delay 1h"+job)
 	succeed(t, d, "topics update t --partitions 7 --yes")
+	placeJob(t, d, "alice", "a")
 	succeed(t, d, "pub t new --dedup 1h --delay 1h"+job)
 	waiting := func() int { return strings.Count(succeed(t, d, "groups delayed w --topic t"), "\n") }
 	await.Equal(t, "the copies that wait", 2, waiting)

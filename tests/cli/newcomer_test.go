@@ -21,7 +21,7 @@ func TestCLI_MistakesAreExplained(t *testing.T) {
 	t.Parallel()
 	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "2")
-	run(t, d, 0, "", "groups", "create", "billing", "--topic", "orders")
+	run(t, d, 0, "", "groups", "create", "billing", "--topic", "orders", "--lease", "1m")
 	wantError(t, d, 4, "topics create", "pub", "missing", "v")
 	wantError(t, d, 4, "topics list", "topics", "describe", "missing")
 	wantError(t, d, 4, "groups list", "groups", "describe", "missing")

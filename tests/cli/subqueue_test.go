@@ -20,10 +20,10 @@ func TestSubShared_CreatesAWorkQueueAndRefusesAnotherKind(t *testing.T) {
 	awaitOutput(t, d, "rejected\t2\t", "dlq", "list", "w")
 	awaitOutput(t, d, "no such user", "dlq", "show", "w", "1")
 
-	run(t, d, 0, "", "sub", "t", "--group", "partitioned", "--count", "1")
+	run(t, d, 0, "", "groups", "create", "partitioned", "--topic", "t", "--lease", "1m")
 	wantError(t, d, 4, "cannot become a work queue: use another name", "sub", "t", "--group", "partitioned", "--shared")
 	run(t, d, 0, "", "sub", "t", "--group", "unordered", "--shared", "--count", "1")
-	wantError(t, d, 4, "order cannot be changed", "sub", "t", "--group", "unordered", "--shared", "--ordered")
+	wantError(t, d, 4, "add --convert", "sub", "t", "--group", "unordered", "--shared", "--ordered")
 	wantError(t, d, 2, "--shared needs --group", "sub", "t", "--shared")
 	wantError(t, d, 2, "--ordered needs --shared", "sub", "t", "--group", "w", "--ordered")
 }

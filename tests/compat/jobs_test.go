@@ -73,6 +73,12 @@ var plannedChanges = []plannedChange{
 		d.cli(current, fmt.Sprint("leader transfer ", (d.leader()+1)%len(d.Nodes))).output(d.t)
 	}, false},
 	{"added partitions", twoShards, func(d *deployment, queues []jobQueue) {
+		// The ids of messages with keys prevent it.
+		_, err := queues[0].c.GrowTopic(bounded(d.t), queues[0].name, 3, client.GrowOptions{})
+		if !errors.Is(err, client.ErrKeysInUse) {
+			d.t.Errorf("adding partitions to %s: %v", queues[0].name, err)
+		}
+		queues = queues[1:]
 		forEachQueue("topics update NAME --partitions 3 --yes")(d, queues)
 		forEachQueue("topics update NAME --partitions 7 --yes")(d, queues)
 	}, false},
@@ -147,11 +153,10 @@ func holdIDs(q jobQueue) func(plannedChange) {
 	for _, r := range reminders {
 		publish(q.c, r)
 	}
-	return func(change plannedChange) {
-		c := q.dial() // it knows the added partitions at once
+	return func(plannedChange) {
+		c := q.dial()
 		for _, r := range reminders {
-			// A repeat follows its key to another partition. The command and the log warn of that.
-			if mayHaveMoved := change.name == "added partitions" && r.Key != nil; !mayHaveMoved && !publish(c, r) {
+			if !publish(c, r) {
 				q.t.Errorf("a repeat of %s was stored", r.Properties.ID)
 			}
 			_, err := c.Cancel(bounded(q.t), q.name, client.CancelTarget{ID: r.Properties.ID, Key: r.Key})

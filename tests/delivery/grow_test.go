@@ -116,3 +116,34 @@ func TestGrowth_WaitsForClientsThatCannotFollow(t *testing.T) {
 		t.Errorf("the subscription has not been ended: %v", err)
 	}
 }
+
+func TestGrowth_KeepsEachKeyInOnePartitionForAnOrderedGroup(t *testing.T) {
+	t.Parallel()
+	ctx := site.Context(t)
+	c := site.Dial(t, site.Start(t, longLeases).Addrs())
+	_, err := c.Declare(ctx, "t", client.DeclareOptions{Partitions: 1})
+	harness.Check(t, err)
+	k, err := c.NewConsumer(ctx, "t", "g", client.ConsumerOptions{GroupSettings: []byte(`{"ordered":true}`)})
+	harness.Check(t, err)
+	producer, err := c.NewProducer(ctx, "t", client.ProducerOptions{})
+	harness.Check(t, err)
+	_, err = producer.Send(ctx, client.Record{Key: []byte("k")})
+	harness.Check(t, err)
+	for _, opts := range []client.GrowOptions{{}, {DryRun: true}, {Force: true}} {
+		if _, err := c.GrowTopic(ctx, "t", 4, opts); !errors.Is(err, client.ErrKeysInUse) {
+			t.Errorf("%+v: got %v, want ErrKeysInUse", opts, err)
+		}
+	}
+
+	go k.Run(ctx, func(context.Context, *client.Message) error { return nil })
+	await.Until(t, "the idle topic grows", func() error {
+		_, err := c.GrowTopic(ctx, "t", 4, client.GrowOptions{})
+		return err
+	})
+	// The broker has announced the count on the producer's connection, so it precedes this response.
+	_, err = producer.Send(ctx, client.Record{})
+	harness.Check(t, err)
+	if got := producer.Topic().Partitions; got != 4 {
+		t.Errorf("the producer hashes keys over %d partitions", got)
+	}
+}

@@ -56,6 +56,10 @@ func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 	if p.limited {
 		configs[limitConfig], values[limitConfig] = strconv.Itoa(messageLimit), strconv.Itoa(messageLimit)
 	}
+	if shift, _, _ := findEpisode[clockShift](p); shift.by < -time.Hour && p.nodes == 1 && !p.spread() {
+		// To a standalone broker whose clock is behind, the timestamps of Kafka producers are in the future.
+		configs["message.timestamp.after.max.ms"] = millis(2 * -shift.by)
+	}
 	a.record("", values, true)
 	create := []string{"topics", "create", topic, "--partitions", strconv.Itoa(p.partitions)}
 	return retry(ctx, "creating the topic", func() (err error) {

@@ -2,9 +2,11 @@ package history
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -57,14 +59,28 @@ func (p *Plan) grows() bool {
 	return slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(growths, s.change) })
 }
 
+// ordersKeys reports whether the topic has an ordered group at some time. The broker then refuses to add partitions
+// unless the topic happens to be idle.
+func (p *Plan) ordersKeys() bool {
+	return slices.ContainsFunc(p.groups, func(g *groupPlan) bool {
+		return g.kind == orderedGroup || g.byKey || p.makesOrdered(g)
+	})
+}
+
 // grow and purge repeat their request until it is confirmed, which both allow.
 func grow(request func(*admin, context.Context, int) error) func(context.Context, *run, *step) error {
 	return func(ctx context.Context, r *run, s *step) error {
 		g := check.Growth{Partitions: r.plan.partitions + 1 + s.pick%2, Sent: r.rec.now()}
-		err := retry(ctx, "adding partitions", func() error { return request(r.admin, ctx, g.Partitions) })
-		r.rec.log.Printf("growing to %d partitions: %v", g.Partitions, err)
-		r.count(grownInAFault, when(err == nil && s.fault != noFault, g.Partitions-r.plan.partitions))
-		g.Told = when(err == nil, r.rec.now())
+		refused := false
+		err := retry(ctx, "adding partitions", func() error {
+			err := request(r.admin, ctx, g.Partitions)
+			refused = err != nil && r.plan.ordersKeys() && strings.Contains(err.Error(), "ordered group")
+			return when(!refused, err)
+		})
+		r.rec.log.Printf("growing to %d partitions: %v, refused %t", g.Partitions, err, refused)
+		grown := err == nil && !refused // a refusal leaves the outcome of earlier attempts unknown
+		r.count(grownInAFault, when(grown && s.fault != noFault, g.Partitions-r.plan.partitions))
+		g.Told = when(grown, r.rec.now())
 		r.rec.update(func(h *check.History) { h.Growths = append(h.Growths, g) })
 		for _, p := range r.plainProducers() {
 			if s.pick >= 2 && !p.driver.has(costly) { // a new producer must use the new count from the start
@@ -145,7 +161,8 @@ func (a *admin) command(ctx context.Context, args ...string) error {
 }
 
 func (a *admin) growByCommand(ctx context.Context, partitions int) error {
-	return a.command(ctx, "topics", "update", topic, "--partitions", strconv.Itoa(partitions))
+	// The topic may be compacted.
+	return a.command(ctx, "topics", "update", topic, "--partitions", strconv.Itoa(partitions), "--force")
 }
 
 func (a *admin) purgeByCommand(ctx context.Context, at check.Position) error {
@@ -159,6 +176,9 @@ func (a *admin) growByKafka(ctx context.Context, partitions int) error {
 	resp, err := kafka[*kmsg.CreatePartitionsResponse](ctx, a.site, req)
 	if err != nil || resp.Topics[0].ErrorCode == kerr.InvalidPartitions.Code { // an earlier request has added them
 		return err
+	}
+	if t := resp.Topics[0]; t.ErrorCode != 0 && t.ErrorMessage != nil {
+		return fmt.Errorf("%s: %w", *t.ErrorMessage, kerr.ErrorForCode(t.ErrorCode))
 	}
 	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 }

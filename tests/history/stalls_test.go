@@ -25,8 +25,9 @@ var (
 		return slices.ContainsFunc(p.steps, compactsInAStall) && p.suffers("move by a final backup")
 	}, leaderHeld, hungReplaced, compactedInAFault, compactedAway).tryFirst(118937)
 	stalledMixedCluster = withStalls(func(p *Plan) bool {
-		return p.suffers(hungLeader.name) && p.suffers(fullFollower.name) && p.grows() && p.redriven != nil
-	}, olderNodes, leaderHeld, hungReplaced, followerFilled, grownInAFault, redriven).tryFirst(2710)
+		return p.suffers(hungLeader.name) && p.suffers(fullFollower.name) && p.grows() && !p.ordersKeys() &&
+			p.redriven != nil
+	}, olderNodes, leaderHeld, hungReplaced, followerFilled, grownInAFault, redriven).tryFirst(17944)
 )
 
 func TestHistory_StalledDisksKeepEveryPromise(t *testing.T) { stalledDisks.run(t) }

@@ -61,3 +61,16 @@ func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
 		api.ok("POST topics/orders/purge", `{}`, "messages=2")
 	}
 }
+
+func TestAPI_GrowthIsRefusedWhileKeysAreInUse(t *testing.T) {
+	t.Parallel()
+	api := callerOf(t, start(t, map[string]any{}), "")
+	const grow = "POST topics/t/partitions"
+	api.ok("PUT topics/t", `{"partitions":1,"settings":{"compact":true}}`)
+	api.ok("PUT topics/t/groups/g", `{"settings":{"ordered":true}}`)
+	api.ok("POST topics/t/messages", `{"messages":[{"key":"k","value":"v"}]}`)
+	api.refused(grow, `{"count":2,"force":true}`, http.StatusConflict, "has unfinished messages")
+	api.ok("POST topics/t/groups/g/ack", api.eventually("POST topics/t/groups/g/receive", "messages.#=1").receipt())
+	api.refused(grow, `{"count":2}`, http.StatusConflict, "it is compacted")
+	api.ok(grow, `{"count":2,"force":true}`, "added=1")
+}

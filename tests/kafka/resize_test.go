@@ -146,3 +146,22 @@ func TestResize_ThroughAFollowerSurvivesTheLeader(t *testing.T) {
 	cluster.Leader(follower, (leader+2)%harness.ClusterSize)
 	wantOldest(ctx, t, strings.Split(addrs, ",")[follower], 2, 7)
 }
+
+func TestCreatePartitions_IsRefusedOnlyForNativePromises(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, nil)
+	cli := func(line string) { b.cli(strings.Fields(line)...) }
+	cli("topics create orders --partitions 1 --compact")
+	cli("pub orders 1 --key a")
+	w := dial(b.ctx, t, b.addr)
+	w.code(w.createPartitions("orders", 2, false), nil)
+
+	cli("groups create ledger --topic orders --ordered")
+	w.code(w.createPartitions("orders", 3, false), kerr.PolicyViolation)
+	cli("sub orders --group ledger --count 1")
+	w.code(w.createPartitions("orders", 3, false), nil)
+
+	cli("groups delete ledger --topic orders")
+	cli("pub orders 2 --key a --id x --dedup 1h")
+	w.code(w.createPartitions("orders", 4, true), kerr.PolicyViolation)
+}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -13,16 +15,22 @@ func TestJobs_JavaScriptPublishesOnceCancelsAndLimits(t *testing.T) {
 	t.Parallel()
 	ctx, d := site.Context(t), startBroker(t)
 	c := site.Dial(t, d.ClientAddr)
-	_, err := c.Declare(ctx, "grown", client.DeclareOptions{Partitions: 3})
+	topic, err := c.Declare(ctx, "grown", client.DeclareOptions{Partitions: 3})
 	check(t, err)
-	records := make([]client.Record, 40)
-	for i := range 20 {
+	records := make([]client.Record, 20)
+	for i := range records {
 		records[i].Properties.ID = strconv.Itoa(i)
-		records[20+i].Properties.ID, records[20+i].Key = "keyed-"+strconv.Itoa(i), []byte(strconv.Itoa(i))
 	}
 	_, err = c.PublishOnceBatch(ctx, "grown", records, client.OnceOptions{Window: time.Hour})
 	check(t, err)
 	_, err = c.GrowTopic(ctx, "grown", 7, client.GrowOptions{})
 	check(t, err)
+	conn, err := harness.DialV2(d.ClientAddr, "")
+	check(t, err)
+	defer conn.Close()
+	for i := range 20 {
+		key := strconv.Itoa(i)
+		check(t, conn.PlaceJob(topic.ID, protocol.Route([]byte(key), 3), key, "keyed-"+key))
+	}
 	runScript(t, "once.mjs", wsURL(d))
 }

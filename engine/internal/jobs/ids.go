@@ -27,20 +27,32 @@ const (
 
 // idRow is a value of ledger.DedupTable. It expires windowMs after dueMs.
 //
-//	sequence u64 | due_ms u64 | window_ms u32 | cancelled u8
+//	sequence u64 | due_ms u64 | window_ms u32 | flags u8
 type idRow struct {
 	sequence, dueMs uint64
 	windowMs        uint32
 	// cancelled means that the message was cancelled, so its id may be published again. The row stays so that a
 	// repeated CANCEL succeeds. dueMs is then the time of the cancellation.
 	cancelled bool
+	// keyless means that the message has no key, so a repeat finds the row even after partitions are added. It is
+	// never set below the level of feature.KeylessIDs.
+	keyless bool
 }
 
 const idRowDueOffset = 8
 
+// The flags of an idRow.
+const (
+	cancelledFlag = 1 << iota
+	keylessFlag
+)
+
 func decodeIDRow(b []byte) idRow {
 	be := binary.BigEndian
-	return idRow{be.Uint64(b), be.Uint64(b[idRowDueOffset:]), be.Uint32(b[16:]), b[20] != 0}
+	return idRow{
+		sequence: be.Uint64(b), dueMs: be.Uint64(b[idRowDueOffset:]), windowMs: be.Uint32(b[16:]),
+		cancelled: b[20]&cancelledFlag != 0, keyless: b[20]&keylessFlag != 0,
+	}
 }
 
 func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
@@ -48,7 +60,10 @@ func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 	binary.BigEndian.PutUint64(b[idRowDueOffset:], r.dueMs)
 	binary.BigEndian.PutUint32(b[16:], r.windowMs)
 	if r.cancelled {
-		b[20] = 1
+		b[20] |= cancelledFlag
+	}
+	if r.keyless {
+		b[20] |= keylessFlag
 	}
 	return b
 }
@@ -107,7 +122,8 @@ func (x *idTable) rowExpired(key *ledger.PackedKey, value []byte) bool {
 // the id currently belongs to the message with the given sequence.
 func (x *idTable) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
-		value := idRow{sequence, x.clock.WallMs(), max(row.windowMs, minCancelledWindowMs), true}.encode()
+		row.dueMs, row.windowMs, row.cancelled = x.clock.WallMs(), max(row.windowMs, minCancelledWindowMs), true
+		value := row.encode()
 		w.set(&x.rowLockingTable, key, value[:])
 	}
 }

@@ -141,6 +141,30 @@ func (m *Manager) IDCount(t *port.Topic) int {
 	return m.ids.TopicLen(ledger.NewPackedKey(t.ID, t.Incarnation, 0, [16]byte{}))
 }
 
+// HeldIDs summarizes message ids that have not expired.
+type HeldIDs struct {
+	Count        uint64
+	LastExpiryMs uint64
+}
+
+// AddKeyedIDs adds to held the ids of a topic that a repeat could miss if keys moved to other partitions. If the topic
+// has any id, that costs a pass over the whole table.
+func (m *Manager) AddKeyedIDs(t *port.Topic, held *HeldIDs) {
+	if m.IDCount(t) == 0 {
+		return
+	}
+	for i := range m.ids.Len() {
+		key, value := m.ids.At(i)
+		if topic, incarnation := key.Topic(); topic != t.ID || incarnation != t.Incarnation {
+			continue
+		}
+		if row := decodeIDRow(value); !row.cancelled && !row.keyless && !m.ids.rowExpired(key, value) {
+			held.Count++
+			held.LastExpiryMs = max(held.LastExpiryMs, row.dueMs+uint64(row.windowMs))
+		}
+	}
+}
+
 // Tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a locked
 // row needs no timer, because the loop takes a turn when the write that holds the lock ends.
 func (m *Manager) Tick(now time.Duration) (next time.Duration) {

@@ -50,9 +50,11 @@ type oncePublisher struct {
 // onceRequest is a PUB_ONCE in progress.
 type onceRequest struct {
 	protocol.PubOnce
-	request   port.Request
-	topic     *port.Topic
-	idKeys    []ledger.PackedKey // the id table's key for each of Messages
+	request port.Request
+	topic   *port.Topic
+	idKeys  []ledger.PackedKey // the id table's key for each of Messages
+	// hasKey is set if any of Messages has a key, and is more than a resend to be dropped.
+	hasKey    bool
 	sizeBytes int
 	// lastLockedKeyIndex is the index in idKeys of the locked row that the request last had to wait for. That row
 	// is checked first the next time.
@@ -105,6 +107,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 			q.idKeys[i] = resendKey(topic, q.Partition, &message, m.DueMs)
 		} else {
 			q.idKeys[i] = idKey(topic, q.Partition, message.Headers.Get(batch.IDHeader))
+			q.hasKey = q.hasKey || len(message.Key) > 0
 		}
 	}
 	return nil
@@ -209,7 +212,8 @@ func (x *oncePublisher) reserveRow(q *onceRequest, i int) bool {
 // row's time with the due time, unless the window begins with the publish.
 func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 	m := &q.Messages[i]
-	value := idRow{dueMs: x.Clock.WallMs(), windowMs: m.WindowMs &^ protocol.OnceDropResend}.encode()
+	keyless := !q.hasKey && x.Topics.FeatureLevel() >= feature.KeylessIDs.Level
+	value := idRow{dueMs: x.Clock.WallMs(), windowMs: m.WindowMs &^ protocol.OnceDropResend, keyless: keyless}.encode()
 	w.set(&x.ids.rowLockingTable, q.idKeys[i], value[:])
 	valueAt := w.Changes.Len() - len(value)
 	message := port.WriteMessage{

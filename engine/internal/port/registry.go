@@ -23,6 +23,8 @@ type Topic struct {
 	Durability protocol.Durability
 	// Index is set if the topic has an index by key and message id.
 	Index bool
+	// SkipsKafkaChecks is the result of metadata.State.SkipsKafkaChecks.
+	SkipsKafkaChecks bool
 	// Incarnation is 0 unless an earlier topic had the same id. connSerialWhenFreed is the value that the connection
 	// counter had when that earlier topic was deleted. Connections with a serial number up to this value predate the
 	// deletion.

@@ -94,6 +94,6 @@ func (x *RegistryHolder) BuildTopic(meta *metadata.State, id uint16) *Topic {
 		ID: id, Name: t.Name, Partitions: t.Partitions, Settings: t.Settings, Route: meta.Routes().Find(t.Name),
 		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index, Added: t.Added,
 		Incarnation: meta.Incarnations().Of(id), connSerialWhenFreed: x.connSerialWhenFreed(id),
-		CreatedEpoch: t.CreatedEpoch,
+		CreatedEpoch: t.CreatedEpoch, SkipsKafkaChecks: meta.SkipsKafkaChecks(t),
 	}
 }

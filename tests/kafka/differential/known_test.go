@@ -81,26 +81,6 @@ var known = []knownDifference{
 
 	// Producing.
 	{
-		what:  "A record without a key on a compacted topic",
-		kafka: "INVALID_RECORD",
-		ours:  "stored",
-		reason: "Earlier releases accept it, and consumers get it. **Cost:** compaction never removes it, and a " +
-			"Streams table ignores it.",
-		patterns: []pattern{
-			{api: "Produce", situation: noKeyOnCompactedTopic, field: partitionCode, kafka: "87", ours: "0"},
-		},
-	},
-	{
-		what:  "A timestamp more than an hour ahead",
-		kafka: "INVALID_TIMESTAMP, by default",
-		ours:  "stored, unless the topic sets `message.timestamp.after.max.ms`",
-		reason: "Earlier releases accept it. **Cost:** it closes the windows of Streams, which then drops the " +
-			"following records as late. Set that config on the inputs of windows.",
-		patterns: []pattern{
-			{api: "Produce", situation: futureTimestamp, field: partitionCode, kafka: "32", ours: "0"},
-		},
-	},
-	{
 		what:  "The default of `max.message.bytes`",
 		kafka: "1 MiB",
 		ours:  "16 MiB",
@@ -218,13 +198,12 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:  "A replication factor or `min.insync.replicas` above the number of nodes",
-		kafka: "the factor is refused; the config is reported as it was set",
-		ours:  "accepted with a warning in the log; the true figures are reported",
-		reason: "Development setups rely on it. **Cost:** clients get no error for having fewer copies than they " +
-			"asked for. `acks=all` waits for a majority of the nodes.",
+		what:  "A `min.insync.replicas` above the number of nodes",
+		kafka: "reported as it was set",
+		ours:  "accepted with a warning in the log; the true figure is reported",
+		reason: "`acks=all` waits for a majority of the nodes, and Kafka too caps the figure at the replication " +
+			"factor.",
 		patterns: []pattern{
-			{api: "CreateTopics", situation: moreReplicasThanNodes, field: "Topics.ErrorCode", kafka: "38", ours: "0"},
 			{api: configAPIs, field: configsField + `\[min.insync.replicas\].Value`, kafka: `"2"`, ours: `"1"`},
 		},
 	},

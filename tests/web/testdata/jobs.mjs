@@ -34,6 +34,16 @@ async function block(mq, topic, options) {
 }
 
 describe("jobs", { concurrency: true }, () => {
+  test("a worker that came first follows its group into the declared queue", async (t) => {
+    const mq = await open(t, "early", ["before"], { reconnect: true });
+    const jobs = await record(mq, "early");
+    await until(() => jobs.length === 1);
+    assert.equal(await mq.createGroup("early", "early", QUEUE), false);
+    await mq.publish("early", "after", { key: "k" });
+    await until(() => jobs.length > 1);
+    assert.deepEqual(jobs, ["before.1", "after.1"]);
+  });
+
   test("a worker asks for a queue", async (t) => {
     const mq = await open(t, "asks", []);
     const ask = (group, options) => mq.subscribe("asks", group, () => {}, options);
@@ -46,10 +56,10 @@ describe("jobs", { concurrency: true }, () => {
     await ask("tuned", { shared: true });
     await assert.rejects(mq.createGroup("asks", "tuned", QUEUE), { code: 0x2002, message: /groups update/ });
 
-    await ask("partitioned");
+    await mq.createGroup("asks", "partitioned", { maxAttempts: 2 });
     await assert.rejects(ask("partitioned", { shared: true }), { code: 0x2002, message: /cannot become a work queue/ });
     await ask("unordered", { shared: true });
-    await assert.rejects(ask("unordered", QUEUE), { code: 0x2002, message: /order cannot be changed/ });
+    await assert.rejects(ask("unordered", QUEUE), { code: 0x2002, message: /add --convert/ });
 
     await assert.rejects(ask("g", { ordered: true }), TypeError);
     await assert.rejects(mq.createGroup("asks", "g", { attempts: 3 }), /no option attempts/);

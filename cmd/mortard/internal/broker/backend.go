@@ -57,6 +57,7 @@ func (b *broker) openBackend(ctx context.Context) error {
 	}
 	o := b.source.memory.engineOptions(b.config)
 	o.FixedCountUser, o.Latency = b.source.fixedCountUser, b.source.diagnostics.latency
+	o.OnTopicGrown = b.source.announceGrowth
 	if o.Shards == 0 && b.lock.IsEmpty() {
 		o.Shards = b.config.NewShards()
 	}

@@ -47,6 +47,13 @@ func (s *source) fixedCountUser(id uint16, name string) string {
 	return ""
 }
 
+// announceGrowth implements engine.Options.OnTopicGrown.
+func (s *source) announceGrowth(id, partitions uint16) {
+	if srv := s.client.Load(); srv != nil {
+		srv.AnnounceGrowth(id, partitions)
+	}
+}
+
 // plainTopicUsers implements kafka.Options.PlainTopicUsers.
 func (s *source) plainTopicUsers(id uint16, name string) []string {
 	if srv := s.client.Load(); srv != nil {

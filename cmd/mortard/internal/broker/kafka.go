@@ -31,7 +31,8 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 	o := kafka.Options{
 		Addr: c.ListenKafka, Broker: b.backend, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure.Server(), TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
-		Sendfile: c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
+		AllowFewerReplicas: c.KafkaFewerReplicas,
+		Sendfile:           c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
 		Queues:       sharequeue.New(b.dialForShareGroup, b.source.memory.gateways),
 		Memory:       b.source.memory.Pool,
 		Sockets:      b.source.memory.sockets,

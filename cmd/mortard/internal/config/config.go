@@ -45,6 +45,7 @@ type Config struct {
 	ListenKafkaExternal string
 	KafkaExternalAddr   string
 	KafkaAutoCreate     bool
+	KafkaFewerReplicas  bool
 	KafkaSendfile       AutoBool
 
 	ListenRocketMQ string

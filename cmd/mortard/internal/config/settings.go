@@ -71,6 +71,8 @@ var settings = []setting{
 			"it has the TLS, logins and limits of listen_kafka"},
 	{"kafka_external_addr", "host:port", func(c *Config) any { return &c.KafkaExternalAddr },
 		"kafka_addr for the clients of listen_kafka_external. A cluster has it in each element of peers"},
+	{"kafka_allow_fewer_replicas", "true or false", func(c *Config) any { return &c.KafkaFewerReplicas },
+		"let Kafka clients create topics with a replication factor above the number of nodes; for development"},
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
 	{"kafka_sendfile", "auto, true or false", func(c *Config) any { return &c.KafkaSendfile },

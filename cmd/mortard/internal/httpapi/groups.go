@@ -86,6 +86,7 @@ func noGroup(in *GroupPath) error {
 type newGroup struct {
 	Start    string          `json:"start,omitempty" enum:"earliest,latest"`
 	Settings json.RawMessage `json:"settings,omitempty"`
+	Convert  bool            `json:"convert,omitempty" doc:"Give the settings also to a group from before feature level 7"`
 }
 
 type createGroupInput struct {
@@ -99,7 +100,7 @@ func (a *API) createGroup(ctx context.Context, c *client.Client, in *createGroup
 	if err != nil {
 		return Outcome{}, err
 	}
-	opts, start := client.GroupOptions{Settings: s.declared}, cmp.Or(body.Start, s.start)
+	opts, start := client.GroupOptions{Settings: s.declared, Convert: body.Convert}, cmp.Or(body.Start, s.start)
 	if s.start != "" && s.start != start {
 		return Outcome{}, invalid("start is %s, but %s in the settings: keep one", start, s.start)
 	}

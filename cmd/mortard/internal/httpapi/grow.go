@@ -8,7 +8,7 @@ import (
 
 type growRequest struct {
 	Count  uint16 `json:"count" minimum:"1" maximum:"65534" doc:"The new partition count. Keys are hashed over it"`
-	Force  bool   `json:"force,omitempty" doc:"Proceed although older clients use the topic; restart them afterwards"`
+	Force  bool   `json:"force,omitempty" doc:"Proceed although the topic is compacted, or older clients use it"`
 	DryRun bool   `json:"dry_run,omitempty" doc:"Make every check and change nothing"`
 }
 

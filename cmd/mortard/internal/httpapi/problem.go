@@ -72,7 +72,8 @@ func statusOf(code protocol.ErrorCode) int {
 		protocol.CodeUnknownMessage:
 		return http.StatusNotFound
 	case protocol.CodeTopicExistsMismatch, protocol.CodeGroupExistsMismatch, protocol.CodeFeatureNotEnabled, protocol.CodeGroupMemberLimit,
-		protocol.CodeOutdatedClient, protocol.CodeMessageInFlight, protocol.CodeMessageNotRetrying,
+		protocol.CodeOutdatedClient, protocol.CodeKeysInUse,
+		protocol.CodeMessageInFlight, protocol.CodeMessageNotRetrying,
 		protocol.CodeDLQPathOverflow, protocol.CodeMessageFinished:
 		return http.StatusConflict
 	case protocol.CodeQuotaExceeded, protocol.CodeRateLimited:

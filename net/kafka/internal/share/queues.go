@@ -65,7 +65,7 @@ func (q queueAdmin) sendDeclare(topic string, m protocol.Declare) ([]byte, error
 		return nil, err
 	}
 	m.Topic, m.Group, m.Flags = []byte(topic), []byte(q.group), m.Flags|protocol.DeclareFlagGroup
-	return q.call.View.Engine.DeclareRaw(q.ctx, &m)
+	return q.call.View.Engine.DeclareForKafka(q.ctx, &m)
 }
 
 // commitChange commits a change to a work queue, and records it in the audit log unless it has certainly failed.
