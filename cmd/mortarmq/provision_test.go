@@ -232,7 +232,7 @@ func TestUsers_ConcurrentEditsAreAllKept(t *testing.T) {
 		edits.Go(func() { w.ok(fmt.Sprintf("users add user%d --monitor --file new.json", i)) })
 	}
 	edits.Wait()
-	if listed := w.ok("auth check new.json"); strings.Count(listed, "user") != 8 {
+	if listed := w.ok("auth check new.json"); strings.Count(listed, "\t1\t") != 8 {
 		t.Errorf("want 8 users:\n%s", listed)
 	}
 }
