@@ -165,7 +165,6 @@ func DefaultOptions(dir string) Options {
 		DedupMaxIDs:             jobs.DefaultMaxIDs,
 		CreditInitialCount:      256,
 		MetadataSnapshotRecords: 8192,
-		DLQRetention:            72 * time.Hour,
 		IOBackend:               "auto",
 	}
 }

@@ -22,7 +22,7 @@ func topicsUpdate(inv *invocation.Invocation) *cobra.Command {
 		Use:   "update NAME",
 		Short: "Change some of a topic's settings, or add partitions",
 		Long: `Change the named settings of a topic or dead-letter topic and keep all others. A dead-letter topic
-without a retention of its own uses the broker's dlq_retention_ms, 3 days by default.
+without a retention of its own uses the broker's dlq_retention_ms, which is unlimited by default.
 
 A shorter retention permanently removes messages within a minute or two.
 
@@ -35,7 +35,7 @@ Columns: result (updated).`,
   mortarmq topics update orders --index
   mortarmq topics update orders --partitions 12 --yes
   mortarmq topics update orders --unset retention-bytes
-  mortarmq topics update '$dlq.billing' --retention 0    # keep dead letters forever`,
+  mortarmq topics update '$dlq.billing' --retention 30d`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}

@@ -156,6 +156,25 @@ tests:
           - exp_labels: {severity: warning, topic: "t", group: "old"}
             exp_annotations: {summary: 'group old blocks retention on topic t; consume its backlog or delete the group'}
 
+  - name: dead letters alert once they take a tenth of the free space, with any scrape
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_dead_letter_disk_bytes{instance="bad", topic="$dlq.a"}', values: '6000000000x20'}
+      - {series: 'mortarmq_dead_letter_disk_bytes{instance="bad"}', values: '6000000000x20'}
+      - {series: 'mortarmq_device_free_bytes{instance="bad", dir="/a"}', values: '100000000000x20'}
+      - {series: 'mortarmq_device_free_bytes{instance="bad", dir="/b"}', values: '900000000000x20'}
+      - {series: 'mortarmq_dead_letter_disk_bytes{instance="large", topic="$dlq.a"}', values: '9000000000x20'}
+      - {series: 'mortarmq_device_free_bytes{instance="large", dir="/a"}', values: '100000000000x20'}
+      - {series: 'mortarmq_dead_letter_disk_bytes{instance="full", topic="$dlq.a"}', values: '1000000x20'}
+      - {series: 'mortarmq_device_free_bytes{instance="full", dir="/a"}', values: '0x20'}
+    alert_rule_test:
+      - {alertname: MortarMQDeadLettersPilingUp, eval_time: 10m, exp_alerts: []}
+      - alertname: MortarMQDeadLettersPilingUp
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'dead letters take 12GB on bad; redrive or export them, then free the space with mortarmq topics purge'}
+
   - name: only new dead letters alert
     interval: 1m
     input_series:

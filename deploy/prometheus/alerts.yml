@@ -182,6 +182,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'messages of topic {{ or $labels.topic "(unnamed)" }} were dead-lettered; see mortarmq dlq list'
+      # Redriven dead letters take space too. The floor keeps a few of them from being blamed for a full disk.
+      # Needs: totals
+      - alert: MortarMQDeadLettersPilingUp
+        expr: >-
+          (sum without (topic) (mortarmq_dead_letter_disk_bytes) > 100e6)
+          > 0.1 * min without (dir) (mortarmq_device_free_bytes)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'dead letters take {{ $value | humanize }}B on {{ $labels.instance }}; redrive or export them, then free the space with mortarmq topics purge'
       - alert: MortarMQRefusedPublishes
         expr: rate(mortarmq_shard_refused_total[5m]) > 0
         for: 5m

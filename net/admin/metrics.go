@@ -59,6 +59,7 @@ var (
 	topicMessages = gauge("topic_messages", "Stored messages, including aborted ones and import gaps.", "topic")
 	topicQueued   = gauge("topic_queued_bytes", "Bytes of the topic's publishes that wait for a round.", "topic")
 	topicDisk     = gauge("topic_disk_bytes", "Size of the topic's messages and indexes on this node's disk.", "topic")
+	letterDisk    = gauge("dead_letter_disk_bytes", "Size of a dead-letter topic on this node's disk.", "topic")
 
 	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")
 	timerStored = gauge("topic_timer_store_messages", "Delayed messages that the timer store keeps after retention removed their segments. Always 0 on a follower.", "topic")
@@ -289,6 +290,9 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
 	e.emit(topicMessages, float64(t.Messages), t.Name)
 	e.emit(topicDisk, float64(t.DiskBytes), t.Name)
+	if isLetterTopic(t.Name) {
+		e.emit(letterDisk, float64(t.DiskBytes), t.Name)
+	}
 	e.emit(topicQueued, float64(t.QueuedBytes), t.Name)
 	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
 	e.emit(timerStored, float64(t.TimerStored), t.Name)

@@ -64,7 +64,7 @@ func openLetters(c *monitor.Census, topic string) uint64 {
 	}
 	stored := c.Topics[topic].Messages
 	if redrive, ok := c.Groups[monitor.Name{Topic: topic, Group: protocol.RedriveGroup}]; ok {
-		return min(stored, redrive.Due)
+		return min(stored, redrive.Unfinished)
 	}
 	return stored
 }

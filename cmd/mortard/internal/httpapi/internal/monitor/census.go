@@ -36,7 +36,8 @@ type Topic struct {
 
 // Group has the figures of a consumer group.
 type Group struct {
-	Due uint64
+	// Unfinished counts the messages that are in flight or waiting, and Due those of them that are not delayed.
+	Unfinished, Due uint64
 	// LagMs is the time lag, or 0 if that is unknown.
 	LagMs int64
 	// Stall is nil if the group moves or has no work, and on a follower.
@@ -125,8 +126,8 @@ func (c *Census) include(s *coord.Stats) {
 		g := &s.Groups[i]
 		name := Name{g.Topic, g.Name, strings.HasPrefix(g.State, stat.KafkaStatePrefix)}
 		c.Groups[name] = Group{
-			Due: g.Due, LagMs: g.LagMs, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
-			acknowledged: g.Acknowledged,
+			Unfinished: g.InFlight + g.Waiting, Due: g.Due, LagMs: g.LagMs, Stall: g.Stall, OldestDue: g.OldestDue,
+			LimitedBy: g.LimitedBy, acknowledged: g.Acknowledged,
 		}
 		c.groupPartitions += len(g.Parts)
 	}
