@@ -254,7 +254,7 @@ func (s *Server) leader(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) topics(w http.ResponseWriter, r *http.Request) {
 	if snap, ok := s.view(w, r, coord.Query{Topics: true}); ok {
-		reply(w, http.StatusOK, topicsOf(snap.Coord, "", false))
+		reply(w, http.StatusOK, withVisibleGroups(topicsOf(snap.Coord, "", false), filterOf(r)))
 	}
 }
 

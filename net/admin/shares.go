@@ -29,17 +29,7 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 	if err != nil {
 		return nil, err
 	}
-	report := &stat.Report{Topics: snap.Topics(), Groups: snap.Groups()}
-	for i := range report.Topics {
-		t := &report.Topics[i]
-		holds := t.RetentionHolds
-		t.RetentionHolds = nil
-		for _, h := range holds {
-			if visible(t.Name, h.Group) {
-				t.RetentionHolds = append(t.RetentionHolds, h)
-			}
-		}
-	}
+	report := &stat.Report{Topics: withVisibleGroups(snap.Topics(), &coord.Filter{Keep: visible}), Groups: snap.Groups()}
 	if isLetterTopic(q.Topic) && len(report.Topics) > 0 {
 		report.FirstPartitions = placement.FirstPartitions()
 	}

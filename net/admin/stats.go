@@ -48,7 +48,7 @@ func (h statsHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer func() { <-h.largeResponses }()
 	}
 	if ok {
-		writeStats(w, snap, topic, group)
+		writeStats(w, snap, topic, group, filterOf(r))
 	}
 }
 
@@ -65,11 +65,11 @@ func countGroupPartitions(snap *Snapshot) (n int) {
 }
 
 // writeStats encodes one group at a time, because the whole response can be as large as the groups themselves.
-func writeStats(w http.ResponseWriter, snap *Snapshot, topic, group string) {
+func writeStats(w http.ResponseWriter, snap *Snapshot, topic, group string, visible *coord.Filter) {
 	var topics []Topic
 	groups := selectGroups(snap.Coord, topic, group)
 	if topic != "" {
-		topics = topicsOf(snap.Coord, topic, true)
+		topics = withVisibleGroups(topicsOf(snap.Coord, topic, true), visible)
 		if len(topics) == 0 {
 			noTopic(w)
 			return

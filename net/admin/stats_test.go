@@ -16,7 +16,7 @@ func TestStats_AreStreamedAsIfEncodedAtOnce(t *testing.T) {
 		Kafka: []stat.KafkaGroup{{Group: "<g>", Type: stat.TypeShare, Topics: []stat.KafkaTopic{{Topic: "b"}}}},
 	}
 	got, want := httptest.NewRecorder(), httptest.NewRecorder()
-	writeStats(got, snap, "", "<g>")
+	writeStats(got, snap, "", "<g>", nil)
 	reply(want, http.StatusOK, struct {
 		Topics []Topic           `json:"topics"`
 		Groups []Group           `json:"groups"`

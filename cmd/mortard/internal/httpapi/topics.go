@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
@@ -50,12 +49,7 @@ func (a *API) listTopics(ctx context.Context, in *listTopicsInput) (topicList, e
 }
 
 func stateOf(who *caller, t admin.Topic) topicState {
-	t.RetentionHolds = slices.DeleteFunc(t.RetentionHolds, func(h admin.RetentionHold) bool { return !who.sees(t.Name, h.Group) })
-	if c := t.Compaction; c != nil && c.StalledGroup != "" && !who.sees(t.Name, c.StalledGroup) {
-		t.Compaction = new(*c)
-		t.Compaction.StalledGroup = ""
-	}
-	state := topicState{Topic: t}
+	state := topicState{Topic: t.WithVisibleGroups(who.sees)}
 	for _, p := range t.PartitionStats {
 		state.Stored += p.Stored()
 	}
