@@ -648,6 +648,7 @@ function timeoutError(message) {
 
 // src/producer.js
 var WINDOW = 1024;
+var MAX_COUNT_AGE = 250;
 var MAX_PENDING = 1024 * 1024;
 var MAX_PENDING_BYTES = 256 * 1024 * 1024;
 function checkPending({ name, pending, pendingBytes }, message) {
@@ -664,6 +665,7 @@ var Producer = class {
     this.session = session;
     this.name = name;
     this.topic = void 0;
+    this.countedAt = -Infinity;
     this.numbering = /* @__PURE__ */ new Map();
     this.pending = /* @__PURE__ */ new Set();
     this.pendingBytes = 0;
@@ -716,6 +718,7 @@ var Producer = class {
     let topic;
     try {
       topic = await connection.topic(this.name);
+      await this.refreshCount(connection, topic, flight);
       if (connection.over) throw connection.cause;
     } catch (err) {
       this.lastError = err;
@@ -752,6 +755,20 @@ var Producer = class {
       }
     }
     return unsettled();
+  }
+  /**
+   * Asks for the partition count before keys are hashed over one that may be outdated. Otherwise a key would move only
+   * later, and its new messages could overtake those in its old partition.
+   * @param {Connection} connection
+   * @param {Topic} topic
+   * @param {Pending[]} flight
+   */
+  async refreshCount(connection, topic, flight) {
+    const now = performance.now();
+    if (now - this.countedAt < MAX_COUNT_AGE) return;
+    if (!flight.some(({ message }) => message.key.length > 0 && message.partition === ANY_PARTITION)) return;
+    this.countedAt = now;
+    await connection.recount(topic);
   }
   /**
    * Gives a message its partition, producer id and sequence, unless it has them.
@@ -1602,9 +1619,9 @@ var Connection = class {
    * partitions, for which the id 0 will do.
    * @param {{ id: number, partitions: number }} topic
    */
-  recount(topic) {
+  async recount(topic) {
     if (!(this.features & GROWS_TOPICS)) return;
-    this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION])).then((r) => topic.partitions = Math.max(topic.partitions, r.u16()), () => {
+    await this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION])).then((r) => topic.partitions = Math.max(topic.partitions, r.u16()), () => {
     });
   }
   /**

@@ -30,3 +30,8 @@ func TestGrowth_AnOpenConnectionUsesTheNewPartition(t *testing.T) {
 	})
 	runScript(t, "growth.mjs", wsURL(d))
 }
+
+func TestGrowth_APausedProducerHashesItsNextKeyOverTheNewCount(t *testing.T) {
+	t.Parallel()
+	runScript(t, "paused.mjs", wsURL(startBroker(t)))
+}

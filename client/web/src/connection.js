@@ -115,9 +115,9 @@ export class Connection {
    * partitions, for which the id 0 will do.
    * @param {{ id: number, partitions: number }} topic
    */
-  recount(topic) {
+  async recount(topic) {
     if (!(this.features & GROWS_TOPICS)) return;
-    this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION]))
+    await this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION]))
       .then((r) => (topic.partitions = Math.max(topic.partitions, r.u16())), () => {});
   }
 

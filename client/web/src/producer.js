@@ -1,13 +1,15 @@
 // Idempotent publishing to one topic, across connections.
 
 import { after } from "./timers.js";
-import { BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf, mayBeStored } from "./wire.js";
+import { ANY_PARTITION, BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf, mayBeStored } from "./wire.js";
 /** @import { Topic } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Outgoing } from "./outgoing.js" */
 /** @import { Session } from "./session.js" */
 
 const WINDOW = 1024; // how many resends the broker recognizes
+// A topic with an ordered group grows only after twice as many milliseconds without a publish.
+const MAX_COUNT_AGE = 250;
 const MAX_PENDING = 1024 * 1024;
 const MAX_PENDING_BYTES = 256 * 1024 * 1024;
 
@@ -46,6 +48,7 @@ export class Producer {
     this.name = name;
     /** @type {Topic | undefined} */
     this.topic = undefined;
+    this.countedAt = -Infinity; // when the topic's partition count was last asked for
     /** @type {Map<number, { id: bigint, last: number }>} */
     this.numbering = new Map();
     /** @type {Set<Pending>} in the order of the calls */
@@ -106,6 +109,7 @@ export class Producer {
     let topic;
     try {
       topic = await connection.topic(this.name);
+      await this.refreshCount(connection, topic, flight);
       if (connection.over) throw connection.cause;
     } catch (err) {
       this.lastError = err;
@@ -143,6 +147,21 @@ export class Producer {
       }
     }
     return unsettled();
+  }
+
+  /**
+   * Asks for the partition count before keys are hashed over one that may be outdated. Otherwise a key would move only
+   * later, and its new messages could overtake those in its old partition.
+   * @param {Connection} connection
+   * @param {Topic} topic
+   * @param {Pending[]} flight
+   */
+  async refreshCount(connection, topic, flight) {
+    const now = performance.now();
+    if (now - this.countedAt < MAX_COUNT_AGE) return;
+    if (!flight.some(({ message }) => message.key.length > 0 && message.partition === ANY_PARTITION)) return;
+    this.countedAt = now;
+    await connection.recount(topic);
   }
 
   /**
