@@ -182,7 +182,7 @@ func (c *rackCluster) testMetadata(t *testing.T) {
 		}
 		return err
 	})
-	status := runCLI(c.ctx, t, c.Node(c.follower), "cluster", "status", "--json")
+	status := runCLI(c.ctx, t, c.Node(c.follower), "cluster", "status", "--json", "--token", "admin")
 	if !strings.Contains(status, fmt.Sprintf(`"rack":%q`, rackOf(c.follower))) {
 		t.Errorf("cluster status prints %s", status)
 	}

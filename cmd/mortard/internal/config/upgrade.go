@@ -9,7 +9,9 @@ import (
 // UpgradeNotes names the settings and users of a valid configuration that meant something else before 0.10.0. Each
 // note has the step to take, and the line that keeps the old meaning if there is one.
 func (c *Config) UpgradeNotes() (notes []string) {
-	for _, note := range []string{c.peerTLSNote(), c.adminAuthNote(), c.adminTLSNote(), c.hostNote(), c.dlqNote()} {
+	for _, note := range []string{
+		c.peerTLSNote(), c.adminAuthNote(), c.adminTLSNote(), c.hostNote(), c.dlqNote(), c.replicasNote(),
+	} {
 		if note != "" {
 			notes = append(notes, note)
 		}
@@ -69,4 +71,12 @@ func (c *Config) dlqNote() string {
 	}
 	return `dlq_retention_ms is not set, so dead letters are kept without a limit: ` +
 		`to remove them after three days as before, set "dlq_retention_ms": "3d"`
+}
+
+func (c *Config) replicasNote() string {
+	if c.ListenKafka == Off || c.KafkaFewerReplicas {
+		return ""
+	}
+	return fmt.Sprintf(`the Kafka port refuses new topics with a replication factor above %d, the number of nodes: `+
+		`have clients ask for -1, or accept them with "kafka_allow_fewer_replicas": true`, max(len(c.Peers), 1))
 }

@@ -57,6 +57,7 @@ func TestUpgradeNotes_NameWhatAppliesWithALineThatSettlesIt(t *testing.T) {
 		"defaults":            {nil, []string{"dlq_retention_ms"}},
 		"nothing applies":     {[]string{limit, peers}, nil},
 		"a token":             {[]string{limit, token}, []string{"admin_auth"}},
+		"the Kafka port":      {[]string{limit, `"listen_kafka": "auto"`}, []string{"kafka_allow_fewer_replicas"}},
 		"no admin port":       {[]string{limit, token, cert, `"listen_admin": "off"`}, nil},
 		"a local certificate": {[]string{limit, cert}, nil},
 		"optional TLS":        {[]string{limit, cert, token, outside, `"tls_optional": true`}, []string{"admin_auth"}},
