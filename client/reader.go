@@ -22,9 +22,12 @@ type ReaderOptions struct {
 	Partitions []uint16
 	// StopAtEnd makes Next return io.EOF after the messages that were committed when NewReader was called.
 	StopAtEnd bool
-	// Ranges, if not empty, replaces the other options. The Reader returns the stored messages from Start to Last of
+	// Ranges, if not empty, replaces the options above. The Reader returns the stored messages from Start to Last of
 	// each listed partition, and then io.EOF.
 	Ranges []PartitionRange
+	// GroupCopies includes the messages that were redriven to one consumer group. They repeat earlier messages, so it is
+	// for tools that inspect a topic.
+	GroupCopies bool
 }
 
 // PartitionRange describes a partition as NewReader found it.
@@ -57,8 +60,8 @@ type StoredMessage struct {
 
 // Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker
 // stores nothing for it, and retention does not wait for it: messages that are removed first are skipped with a warning
-// in the log. Sequences also have gaps where messages were compacted or their Kafka transaction was aborted. A Reader
-// waits at an open transaction.
+// in the log. Sequences also have gaps where messages were compacted, aborted or redriven to one consumer group, and at
+// dead letters whose source topic the user may not consume. A Reader waits at an open Kafka transaction.
 //
 // A Reader has its own connection and resumes after a reconnect without gaps or repeats. It reads ahead by one response
 // per partition, 16 MiB at most in total, unless single stored batches are too large for that. In a cluster it uses the

@@ -11,7 +11,7 @@ func (o ReaderOptions) expandRanges() (ReaderOptions, error) {
 	if len(o.Ranges) == 0 {
 		return o, nil
 	}
-	out := ReaderOptions{StopAtEnd: true, Ranges: slices.Clone(o.Ranges)}
+	out := ReaderOptions{StopAtEnd: true, Ranges: slices.Clone(o.Ranges), GroupCopies: o.GroupCopies}
 	slices.SortFunc(out.Ranges, func(a, b PartitionRange) int { return cmp.Compare(a.Partition, b.Partition) })
 	for i, r := range out.Ranges {
 		if i > 0 && r.Partition == out.Ranges[i-1].Partition {

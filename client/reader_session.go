@@ -244,6 +244,7 @@ func (f *fetcher) resolveCursors(l *readConn, cursors []*readCursor, partitions 
 		MaxBytes: 1, Accept: l.role}
 	if from.to == protocol.ResetTime {
 		m.Start, m.Position = protocol.FetchFromTime, from.value
+		m.GroupCopies = f.opts.GroupCopies && l.BrokerInfo.Features.Has(protocol.FeatureGroupCopies)
 	}
 	var frames []byte
 	for _, m.Partition = range partitions {

@@ -72,6 +72,7 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 func (s *fetchStream) sendFetches(ctx context.Context) {
 	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.acceptedRole,
 		Gaps: s.supportsGaps, WaitMs: uint16(fetchWait.Milliseconds())}
+	m.GroupCopies = s.opts.GroupCopies && s.conn.BrokerInfo.Features.Has(protocol.FeatureGroupCopies)
 	var frames []byte
 	for c := s.acquireCursor(ctx); c != nil; c = s.acquireCursor(ctx) {
 		width := int(s.cursorCount.Load())

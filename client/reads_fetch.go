@@ -28,10 +28,11 @@ type fetchResponse struct {
 }
 
 // sendFetch requests messages from a sequence on, without waiting for new ones. The response ends at the first gap
-// unless allowGaps is set.
+// unless allowGaps is set. It includes the messages that were redriven to one group, which may be the caller's.
 func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int, allowGaps bool) error {
 	m := protocol.Fetch{TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition,
 		Position: from, MaxBytes: uint32(maxBytes), Accept: l.role, Gaps: allowGaps}
+	m.GroupCopies = l.BrokerInfo.Features.Has(protocol.FeatureGroupCopies)
 	_, err := l.Write(m.AppendFrame(nil))
 	return err
 }

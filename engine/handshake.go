@@ -13,7 +13,8 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureGrowth | protocol.FeatureGrowthWatch |
 	protocol.FeatureDefinitions | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume | protocol.FeatureRetries | protocol.FeatureKafkaLink |
-	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash
+	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash |
+	protocol.FeatureGroupCopies
 
 // brokerIdentity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
 // it, and any may read it.

@@ -58,6 +58,9 @@ func (in *Ingress) publish(
 	c coord.Client, req uint64, op protocol.Op, incarnation uint64, p *protocol.Pub, own coord.Releaser,
 ) {
 	topic, partition, code, text := in.resolvePartition(p)
+	if code == 0 && topic.Settings.Compacted() && redrivesToAllGroups(op, p) {
+		code, text = protocol.CodeInvalidTopic, compactedRedriveText
+	}
 	var i int
 	if code == 0 {
 		i = in.engine.shardIndex(p.TopicID, partition)

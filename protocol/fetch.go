@@ -22,14 +22,20 @@ type Fetch struct {
 	Position    uint64
 	MaxBytes    uint32 // of stored records; the first record is sent whatever its size
 	WaitMs      uint16 // how long to wait if there is no record yet
-	// Accept is the least current role in which a node may answer. It travels in the high four bits of the start byte.
+	// Accept is the least current role in which a node may answer. It travels in bits 4 to 6 of the start byte.
 	Accept NodeRole
 	// Gaps lets a response continue past aborted or compacted messages. It needs FeatureGaps, and travels in bit 3 of the
 	// start byte.
 	Gaps bool
+	// GroupCopies includes the messages that were redriven to one consumer group. It needs FeatureGroupCopies, and
+	// travels in bit 7 of the start byte.
+	GroupCopies bool
 }
 
-const fetchGaps = 1 << 3
+const (
+	fetchGaps        = 1 << 3
+	fetchGroupCopies = 1 << 7
+)
 
 // AppendFrame appends the whole FETCH frame.
 func (m *Fetch) AppendFrame(dst []byte) []byte {
@@ -40,6 +46,9 @@ func (m *Fetch) AppendFrame(dst []byte) []byte {
 	start := byte(m.Accept)<<4 | byte(m.Start)
 	if m.Gaps {
 		start |= fetchGaps
+	}
+	if m.GroupCopies {
+		start |= fetchGroupCopies
 	}
 	dst = append(dst, start)
 	dst = be.AppendUint64(dst, m.Position)
@@ -54,8 +63,8 @@ func (m *Fetch) Decode(payload []byte) error {
 	m.Incarnation = r.u64("incarnation")
 	m.Partition = r.u16("partition")
 	start := r.u8("start")
-	m.Gaps = start&fetchGaps != 0
-	m.Start, m.Accept = FetchStart(start&0x07), NodeRole(start>>4)
+	m.Gaps, m.GroupCopies = start&fetchGaps != 0, start&fetchGroupCopies != 0
+	m.Start, m.Accept = FetchStart(start&0x07), NodeRole(start>>4&0x07)
 	if m.Start > FetchFromEnd || m.Accept > NodeIsolated {
 		r.fail("start", r.off-1, "has a start or a role outside 0..2")
 	}
@@ -67,6 +76,9 @@ func (m *Fetch) Decode(payload []byte) error {
 
 // FeatureGaps says that the broker takes Fetch.Gaps and Trace.Cause.
 const FeatureGaps Features = 1 << 14
+
+// FeatureGroupCopies says that the broker takes Fetch.GroupCopies. Without this feature, it always sends those messages.
+const FeatureGroupCopies Features = 1 << 25
 
 // Records carries the data of a FETCH.
 type Records struct {

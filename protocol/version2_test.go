@@ -24,7 +24,7 @@ var frozenV2 = []struct {
 		"00000028 11 0007 01020304 0005 1112131415161718 000003e8 2122232425262728 0002 3132333435363738 72"},
 	{&AckRanges{7, 0x01020304, 5, u1, []AckRun{{u2, 3, u3}, {u4, 1, u5}}},
 		"0000003b 12 0007 01020304 0005 1112131415161718 0002 2122232425262728 00000003 3132333435363738 4142434445464748 00000001 5152535455565758"},
-	{&Fetch{0x01020304, UnknownIncarnation, 5, FetchFromTime, u1, 1 << 20, 500, NodeLeading, false},
+	{&Fetch{0x01020304, UnknownIncarnation, 5, FetchFromTime, u1, 1 << 20, 500, NodeLeading, false, false},
 		"0000001e 13 01020304 ffffffffffffffff 0005 01 1112131415161718 00100000 01f4"},
 	{&Records{0x01020304, 5, []byte("r")}, "00000008 14 01020304 0005 72"},
 	{&ConnectResult{FeaturePublishBatch | FeatureFetch, 2, [16]byte{0: 0xaa, 15: 0xbb}, nil},

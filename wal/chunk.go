@@ -89,8 +89,8 @@ type Chunk struct {
 
 	slab *ring.Slab // nil if data is on the heap
 	data []byte
-	// hasControl is set if some record has FlagControl or is a sparse batch.
-	hasControl bool
+	// needsFiltering is set if Record.NeedsFiltering is true for some record.
+	needsFiltering bool
 
 	// The records end at the offset endOffset in seg. rest holds the bytes from there to the end of a block, if slab
 	// has them. Only the store's goroutine uses these fields.
@@ -102,8 +102,8 @@ type Chunk struct {
 // Last returns the last sequence of the last record.
 func (c *Chunk) Last() Sequence { return c.First + Sequence(c.Count) - 1 }
 
-// HasControl reports whether some record has FlagControl or is a sparse batch. Clients must not get those.
-func (c *Chunk) HasControl() bool { return c.hasControl }
+// NeedsFiltering reports whether Record.NeedsFiltering is true for some record.
+func (c *Chunk) NeedsFiltering() bool { return c.needsFiltering }
 
 // String names the chunk without its contents.
 func (c *Chunk) String() string {

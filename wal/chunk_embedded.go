@@ -11,7 +11,7 @@ func ChunkOf(stream StreamID, records []byte) *Chunk {
 	PeekRecord(records, &r)
 	c := &Chunk{Stream: stream, First: r.Sequence, data: records}
 	for it := Records(records); it.Next(&r); {
-		c.hasControl = c.hasControl || r.Flags&FlagControl != 0 || r.IsSparse()
+		c.needsFiltering = c.needsFiltering || r.NeedsFiltering()
 	}
 	c.Count = int(r.Last()-c.First) + 1
 	return c
@@ -35,7 +35,7 @@ func (c *Chunk) Embedded(from Sequence) (*Chunk, error) {
 		if last = r.Last(); inner.data == nil && last >= from {
 			inner.data, inner.First = data, r.Sequence
 		}
-		inner.hasControl = inner.hasControl || (inner.data != nil && r.IsSparse())
+		inner.needsFiltering = inner.needsFiltering || (inner.data != nil && r.IsSparse())
 		data = data[n:]
 	}
 	if inner.data == nil {

@@ -68,8 +68,8 @@ type readTask struct {
 	rest          []byte
 	// stopBefore, unless 0, is the sequence before which the chunk ends.
 	stopBefore Sequence
-	// hasControl is Chunk.hasControl.
-	hasControl bool
+	// needsFiltering is Chunk.needsFiltering.
+	needsFiltering bool
 	// verified are the records found since the last padding.
 	verified       recordSpan
 	triedFileRange bool
@@ -134,7 +134,7 @@ func (t *readTask) finish(err error) {
 		t.seg.keepVerified(t.verified)
 		req.Chunk = &Chunk{
 			Stream: req.Stream, First: t.first, Count: t.sequenceCount, slab: t.slab, data: t.buf[t.start:t.end:t.end],
-			seg: t.seg, endOffset: t.off, rest: t.rest, hasControl: t.hasControl,
+			seg: t.seg, endOffset: t.off, rest: t.rest, needsFiltering: t.needsFiltering,
 		}
 		t.slab = nil
 	}
@@ -702,8 +702,8 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		return false
 	}
 	t.sequenceCount += r.Count()
-	if r.Flags&FlagControl != 0 || r.IsSparse() {
-		t.hasControl = true // not added to verified, because file ranges are sent without filtering
+	if r.NeedsFiltering() {
+		t.needsFiltering = true // not added to verified, because file ranges are sent without filtering
 	} else if !t.req.Salvage {
 		t.verified.extend(t.seg, recordSpan{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
 	}

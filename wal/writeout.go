@@ -473,10 +473,10 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 
 // beginRun indexes the records of a partition's next run, which will be written at the stream's end.
 func (wb *writeback) beginRun(st *stream, r *recordRun) {
-	lastMs, dueMs, hasGap := st.index.MarkRun(r.data, st.writeOffset)
+	lastMs, dueMs, needsFiltering := st.index.MarkRun(r.data, st.writeOffset)
 	st.lastTimestampMs, st.active.latestDueMs = max(st.lastTimestampMs, lastMs), max(st.active.latestDueMs, dueMs)
 	st.active.fingerprintRun(r.data, st.writeOffset)
-	if !hasGap { // file ranges are sent without filtering
+	if !needsFiltering { // file ranges are sent without filtering
 		written := recordSpan{st.writeOffset, st.writeOffset + int64(len(r.data)), r.first, r.last + 1}
 		st.active.writingSpan.extend(st.active, written)
 	}

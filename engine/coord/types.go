@@ -19,6 +19,8 @@ type (
 	RouteFollower = port.RouteFollower
 	// NamedClient is an optional interface of a Client that supplies its client and user names for statistics.
 	NamedClient = port.NamedClient
+	// RestrictedClient is an optional interface of a Client from which some dead letters may be hidden.
+	RestrictedClient = port.RestrictedClient
 	// Releaser is memory with a reference count.
 	Releaser = port.Releaser
 	// Request is one request of a client.

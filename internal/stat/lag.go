@@ -17,6 +17,9 @@ type MessageAge struct {
 	AgeMs int64 `json:"age_ms,omitempty"`
 	// AtEnd means that there is no such message yet.
 	AtEnd bool `json:"at_end,omitempty"`
+	// LeadingCopies counts the consecutive messages from the position on that were redriven to one consumer group. The
+	// search passes over such messages.
+	LeadingCopies uint64 `json:"leading_copies,omitempty"`
 }
 
 // LongerLag returns the larger of two lags in milliseconds. If either is nil, which means unknown, so is the result.

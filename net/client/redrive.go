@@ -1,6 +1,7 @@
 package client
 
 import (
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -25,11 +26,18 @@ func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
 	return err == nil
 }
 
-// hideTraceErrors rewrites a valid TRACE so that its response has no error texts, unless the user may read the topic.
-// Such texts often quote the message.
+// hideTraceErrors rewrites a valid TRACE so that its response has no error texts, unless the user may see them.
 func (g *grants) hideTraceErrors(payload []byte, topic string) {
 	var m protocol.Trace
-	if m.Decode(payload) == nil && m.Errors && !g.session.Allowed(access.Need{Action: access.Read, Topic: topic}) {
+	if m.Decode(payload) == nil && m.Errors && !g.session.MayReadErrors(topic) {
 		payload[len(payload)-1] &^= protocol.TraceErrors
 	}
 }
+
+var _ coord.RestrictedClient = (*conn)(nil)
+
+// HasGrants implements coord.RestrictedClient.
+func (c *conn) HasGrants() bool { return c.grants != nil }
+
+// MayConsume implements coord.RestrictedClient.
+func (c *conn) MayConsume(topic []byte) bool { return c.grants.session.MayConsume(topic) }

@@ -27,9 +27,9 @@ func retriesRequirement(payload []byte) (accessRequirement, error) {
 	return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload)}, nil
 }
 
-// hideRetryErrors removes the request for error texts from a valid RETRIES, unless the user may read the topic.
+// hideRetryErrors removes the request for error texts from a valid RETRIES, unless the user may see them.
 func (g *grants) hideRetryErrors(payload []byte, topic string) {
-	if !g.session.Allowed(access.Need{Action: access.Read, Topic: topic}) {
+	if !g.session.MayReadErrors(topic) {
 		payload[len(payload)-1] &^= protocol.RetriesErrors
 	}
 }

@@ -99,7 +99,8 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
 		if !hit.Advance() || isDelayedOrRedriven(&hit.Record) || length+hit.Size > maxBatchFrameBytes ||
-			!rd.part.IsVisibleRecordAt(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
+			!rd.part.IsVisibleRecordAt(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) ||
+			con.isHiddenLetter(&hit.Record) {
 			break
 		}
 	}

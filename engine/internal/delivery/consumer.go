@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,6 +20,8 @@ type consumer struct {
 	readerSet *readerSet // the readers that its member may own
 	workQueue *workQueue // nil unless the group is a work queue, whose members own no partitions
 	waitEntry waitListEntry
+	// letterGrants is nil unless some dead letters may be hidden from the consumer; see letterGrantsOf.
+	letterGrants logread.Grants
 	// reportedLeaseTime is the lease time that was last sent to the client in a LEASE frame.
 	reportedLeaseTime time.Duration
 	isProxy           bool // a copy of sub.IsProxy that any loop may read without holding mu

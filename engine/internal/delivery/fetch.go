@@ -41,7 +41,7 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 		return port.NewRefusal(protocol.CodeReadOnlyDegraded, frozen)
 	}
 	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.service.cfg.PollMaxWait)
-	d.fetcher.Start(sink, req, m, &p.Partition, d.monotonicNow+wait)
+	d.fetcher.Start(sink, req, m, &p.Partition, letterGrantsOf(client, d.topics, p.topic), d.monotonicNow+wait)
 	return nil
 }
 

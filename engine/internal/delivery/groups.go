@@ -24,6 +24,7 @@ type groupDelivery struct {
 	// tracksRedrive is set for the special group on a dead-letter topic whose position records which dead letters were
 	// redriven. That group reports no backlog.
 	tracksRedrive       bool
+	readsDeadLetters    bool // the group's topic is a dead-letter topic
 	cursorOptions       *ledger.Options
 	handoverTimeout     time.Duration
 	paused              bool
@@ -137,7 +138,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 		deadLetters:   dlq.NewGroup(m.ID, m.Name, m.Settings.Broadcast, len(s.loops)),
 		ownersByEpoch: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
-	g.tracksRedrive = protocol.TracksRedrive(t.Name, m.Name)
+	g.tracksRedrive, g.readsDeadLetters = protocol.TracksRedrive(t.Name, m.Name), isDeadLetterTopic(t.Name)
 	s.applySettings(g, &m.Settings)
 	if mutant.Is("pause-forgotten") {
 		g.paused = false

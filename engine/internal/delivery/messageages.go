@@ -109,10 +109,15 @@ func (x *ageFinder) step(at Position, age *stat.MessageAge) (ended bool) {
 	if age.AtEnd || x.records.searchIsExhausted() {
 		return true
 	}
-	switch kind, next := x.records.seek(p, seq); kind {
-	case logread.RecordFound:
+	switch kind, next := x.records.seek(p, seq); {
+	case kind == logread.RecordFound && logread.IsGroupCopy(&x.records.hit.Record):
+		if uint64(seq) == at.Sequence+age.LeadingCopies {
+			age.LeadingCopies++
+		}
+		age.Sequence = uint64(next)
+	case kind == logread.RecordFound:
 		age.Found, age.AgeMs = true, int64(d.wallMs)-int64(x.records.hit.Record.TimestampMs)
-	case logread.NeedsLoad:
+	case kind == logread.NeedsLoad:
 		x.records.load(seq)
 	default:
 		age.Sequence = uint64(next)

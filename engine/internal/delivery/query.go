@@ -38,6 +38,7 @@ type query struct {
 	request Request
 	protocol.Query
 	search      logread.Search
+	audience    logread.Audience
 	resultFlags uint16
 	// matchedRecords holds the matchCount messages found so far.
 	matchedRecords []byte
@@ -55,6 +56,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 		return nil
 	}
 	d.searcher.queryCount.Add(1)
+	q.audience.LetterGrants = letterGrantsOf(r.Client, d.topics, p.topic)
 	if q.Limit == 0 || q.Limit > protocol.MaxQueryMessages {
 		q.Limit = protocol.MaxQueryMessages
 	}
@@ -102,7 +104,7 @@ func (q *query) collectIfMatches(rec *wal.Record, seq wal.Sequence, m *batch.Mes
 	if q.By == protocol.QueryByID {
 		property = m.Headers.Get(batch.IDHeader)
 	}
-	if !bytes.Equal(property, q.Term) {
+	if !bytes.Equal(property, q.Term) || q.audience.Excludes(rec) {
 		return true
 	}
 	if q.matchCount == int(q.Limit) {

@@ -386,7 +386,7 @@ func (f *fetchLoop) from(seq uint64) {
 	}
 	f.r.d.Do(func() {
 		m := &protocol.Fetch{Position: seq, MaxBytes: wal.MaxReadBytes}
-		f.r.d.fetcher.Start(f, 0, m, &f.r.p.Partition, f.r.d.monotonicNow)
+		f.r.d.fetcher.Start(f, 0, m, &f.r.p.Partition, nil, f.r.d.monotonicNow)
 	})
 }
 

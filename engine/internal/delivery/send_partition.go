@@ -207,5 +207,12 @@ func (t *partitionTurn) examineRecord(budget *int) (deliverable bool, why stopRe
 		}
 		return false, stopNone
 	}
+	if t.con.isHiddenLetter(&d.currentRecord.Record) {
+		if !t.passHiddenLetter() {
+			return false, stopNothingToSend
+		}
+		*budget -= unsentMessageBudgetBytes
+		return false, stopNone
+	}
 	return true, stopNone
 }

@@ -84,6 +84,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	sub.consumer = &consumer{sub: sub, topic: sub.Topic, group: g,
 		credit: newCredit(sub.WindowMessages, sub.WindowBytes), maxWindowsAheadOfStarved: 1}
 	sub.consumer.suspectScheduler = &suspectScheduler{memberCount: 1}
+	sub.consumer.letterGrants = letterGrantsOf(sub.Client, s.cfg.Topics, sub.Topic)
 	if g == nil {
 		return
 	}
@@ -148,6 +149,7 @@ func (s *Service) AssignPartition(sub *Subscription, partition uint16, ownership
 	}
 	rd.group.ownersByEpoch[ownershipEpoch] = con
 	rd.cur.Own(ledger.Owner{Member: sub.Member, Epoch: ownershipEpoch})
+	rd.offerHiddenLetters()
 	ledger.WaitlistOf(rd.cur).Resequence(rd.loop.leaseNow)
 	rd.loop.wakeReader(rd)
 }

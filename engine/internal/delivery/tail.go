@@ -99,6 +99,9 @@ func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 		if rec.IsSparse() {
 			p.LastGapSequence, p.LastSparseSequence = rec.Last(), rec.Last()
 		}
+		if logread.IsGroupCopy(&rec) {
+			p.LastGroupCopySequence = rec.Sequence
+		}
 		if !fresh || rec.Flags&wal.FlagControl != 0 {
 			continue
 		}

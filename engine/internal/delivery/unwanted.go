@@ -34,10 +34,10 @@ func (g *groupDelivery) isTooOld(dueMs, wallMs uint64, clock *Clock) bool {
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgeReferenceMs(wallMs, g.maxAgeMs)
 }
 
-// needsRecordsInMemory reports whether the group has to examine each record before it is sent, for its tag, age or key.
-// Such a group cannot be served from files or by a follower.
+// needsRecordsInMemory reports whether the group has to examine each record before it is sent, for its tag, age, key or
+// source topic. Such a group cannot be served from files or by a follower.
 func (g *groupDelivery) needsRecordsInMemory() bool {
-	return g.filter != nil || g.maxAgeMs > 0 || g.cursorOptions.ByKey
+	return g.filter != nil || g.maxAgeMs > 0 || g.cursorOptions.ByKey || g.readsDeadLetters
 }
 
 // messagesNeedingNoAgeCheck returns how many messages from seq on are known to be no older than seq, so that they need

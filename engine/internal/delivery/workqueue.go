@@ -350,6 +350,9 @@ func (s *Service) joinWorkQueue(con *consumer) {
 			rd.loop.wakeReader(rd)
 		}
 	}
+	for rd := range g.readers() {
+		rd.offerHiddenLetters()
+	}
 }
 
 // leaveWorkQueue removes a member and ends its leases, which count as failed attempts unless graceful is set or

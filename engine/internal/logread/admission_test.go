@@ -13,7 +13,7 @@ func TestFetcher_WaitingFetchesLeaveRoomForReadsAndQuietConnections(t *testing.T
 	x := Fetcher{Store: NewStore(func(*wal.ReadRequest) {}, nil), MaxWaiting: 10_000}
 	start := func(conn *refusals, p *Partition) (accepted bool) {
 		before := len(conn.codes)
-		x.Start(conn, 0, &protocol.Fetch{Position: 1, WaitMs: 1000}, p, time.Minute)
+		x.Start(conn, 0, &protocol.Fetch{Position: 1, WaitMs: 1000}, p, nil, time.Minute)
 		return len(conn.codes) == before
 	}
 	idle := new(Partition)

@@ -14,7 +14,7 @@ import (
 func TestReaders_LeaveIsolationAndSourcesToThisPackage(t *testing.T) {
 	// The files that may make a call, by the end of its name.
 	allowed := map[string][]string{
-		"Hides": nil, "Aborted": nil, "AnyAborted": nil, "AnyControl": nil, "HasControl": nil,
+		"Hides": nil, "Aborted": nil, "AnyAborted": nil, "AnyControl": nil, "NeedsFiltering": nil,
 		"Embedded": nil, "ParcelFrom": nil, "Survivors.Read": nil, "compactionState.Read": nil,
 		"Store.Read": {"delivery/reads.go"}, // on behalf of a Store
 		"cfg.Read":   {"compact/read.go"},   // it implements Survivors

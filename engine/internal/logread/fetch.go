@@ -153,9 +153,12 @@ func (f *fetch) Moved(place int)      { f.heapPosition = place }
 func (x *Fetcher) OpenCount() int { return x.openCount }
 
 // Start accepts a FETCH request for p. ServeDue serves it as soon as records are available. It waits for them until
-// deadline.
-func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
+// deadline. letterGrants is Audience.LetterGrants.
+func (x *Fetcher) Start(
+	sink Sink, req uint64, m *protocol.Fetch, p *Partition, letterGrants Grants, deadline time.Duration,
+) {
 	v := fetchVisibility{partition: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
+	v.audience = Audience{SeesGroupCopies: m.GroupCopies, LetterGrants: letterGrants}
 	_, sparse := sink.(SparseSink)
 	_, direct := sink.(Watcher)
 	opts := Options{KeepSparseBatches: sparse, stopAtHole: !m.Gaps, releasesSoon: direct}
@@ -295,7 +298,7 @@ func (x *Fetcher) serve(f *fetch) {
 	case bySequence && f.iter.fillFromTail(r.From, r.MaxBytes):
 		x.respond(f)
 	default:
-		r.AllowFile = !r.ByTime && !f.fileRangesDisabled && f.sink.SendsFiles()
+		r.AllowFile = !r.ByTime && !f.fileRangesDisabled && !f.audience.examinesAllRecords() && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
 		f.iter.loadRecords(*r, x.trackRead(f))
 	}
@@ -459,7 +462,7 @@ func (x *Fetcher) respond(f *fetch) {
 	case !f.visibilityKnown(from):
 		f.iter.loadAbortedRanges(from, x.trackRead(f))
 		return
-	case from < f.partition.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.partition):
+	case from < f.partition.First || !f.allVisible(first, b.last) || b.needsFiltering(f.partition):
 		s := f.selectVisible(records, from, f.readRequest.MaxBytes)
 		records, next, f.readRequest.From = s.records, s.next, s.first
 		if len(records) == 0 {

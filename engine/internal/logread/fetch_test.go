@@ -27,7 +27,7 @@ func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {
 	x := Fetcher{Store: NewStore(func(r *wal.ReadRequest) { reads = append(reads, r) }, nil)}
 	conn, onDisk, empty := new(refusals), &Partition{First: 1, Last: 9}, new(Partition)
 	for req, p := range []*Partition{onDisk, empty, empty} {
-		x.Start(conn, uint64(req), &protocol.Fetch{Position: 1}, p, time.Minute)
+		x.Start(conn, uint64(req), &protocol.Fetch{Position: 1}, p, nil, time.Minute)
 	}
 	x.ServeDue(1, 0)
 	x.FailAll(protocol.CodeReadOnlyDegraded, "")

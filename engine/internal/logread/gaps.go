@@ -100,6 +100,7 @@ func (p *Partition) IsVisibleRecordAt(rec *wal.Record, seq wal.Sequence) bool {
 // fetchVisibility decides which records of a partition one FETCH may see.
 type fetchVisibility struct {
 	partition *Partition
+	audience  Audience
 	// readsUncommitted makes open and aborted transactions visible. allowGaps allows missing sequences within a
 	// response.
 	readsUncommitted, allowGaps bool
@@ -116,6 +117,9 @@ func (v fetchVisibility) lastReadableSeq() wal.Sequence {
 // allVisible reports whether the reader may see every record from first to last, so that the records can be sent
 // without checking each one.
 func (v fetchVisibility) allVisible(first, last wal.Sequence) bool {
+	if v.audience.examinesAllRecords() {
+		return false
+	}
 	if v.readsUncommitted {
 		return last <= v.lastReadableSeq() && !v.partition.mayHaveControl(first, last)
 	}
@@ -123,7 +127,8 @@ func (v fetchVisibility) allVisible(first, last wal.Sequence) bool {
 }
 
 func (v fetchVisibility) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.partition.hides(rec))
+	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.partition.hides(rec)) ||
+		v.audience.Excludes(rec)
 }
 
 func (v fetchVisibility) visibilityKnown(seq wal.Sequence) bool {

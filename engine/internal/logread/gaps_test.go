@@ -75,7 +75,7 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 		{"uncommitted", 6, false, true, []wal.Sequence{6, 7, 8, 9}, 6, 10, 9},
 	} {
 		conn := &collector{uncommitted: c.uncommitted}
-		x.Start(conn, 0, &protocol.Fetch{Position: c.from, MaxBytes: 1 << 20, Gaps: c.gaps}, p, 0)
+		x.Start(conn, 0, &protocol.Fetch{Position: c.from, MaxBytes: 1 << 20, Gaps: c.gaps}, p, nil, 0)
 		x.ServeDue(1, 0)
 		r := conn.result
 		if !slices.Equal(conn.got, c.want) || r.Start != c.start || r.Next != c.next || r.Last != c.last || r.Oldest != 1 {
@@ -84,7 +84,7 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 	}
 
 	waiting := new(collector)
-	x.Start(waiting, 0, &protocol.Fetch{Start: protocol.FetchFromEnd, MaxBytes: 1 << 20}, p, 100)
+	x.Start(waiting, 0, &protocol.Fetch{Start: protocol.FetchFromEnd, MaxBytes: 1 << 20}, p, nil, 100)
 	x.ServeDue(1, 0)
 	txns.open = 0
 	x.WakeAfterCommit(p)

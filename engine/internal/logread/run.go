@@ -142,14 +142,14 @@ func (b *recordBuffer) replaceWithRecords(r *recordRun) {
 	b.recordRun, b.memoryRef = recordRun{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
 }
 
-// mayHaveControl reports whether the buffer may hold control records that p.Transactions does not know of. There are
-// two kinds: gap records, which stand for missing sequences, and control records that remain in the segments of a node
-// that has lost its journal.
-func (b *recordBuffer) mayHaveControl(p *Partition) bool {
+// needsFiltering reports whether the buffer may hold hidden records that p.Transactions does not know of. There are
+// three kinds: gap records, which stand for missing sequences, control records that remain in the segments of a node
+// that has lost its journal, and group copies.
+func (b *recordBuffer) needsFiltering(p *Partition) bool {
 	if b.chunk != nil {
-		return b.chunk.HasControl()
+		return b.chunk.NeedsFiltering()
 	}
-	return b.first <= p.LastGapSequence
+	return b.first <= max(p.LastGapSequence, p.LastGroupCopySequence)
 }
 
 func (b *recordBuffer) release() {

@@ -50,7 +50,7 @@ type batchSplitter struct {
 // hasSparseBatch reports whether c has a sparse batch.
 func hasSparseBatch(c *wal.Chunk) bool {
 	var rec wal.Record
-	for it := wal.Records(c.Bytes()); c.HasControl() && it.Next(&rec); {
+	for it := wal.Records(c.Bytes()); c.NeedsFiltering() && it.Next(&rec); {
 		if rec.IsSparse() {
 			return true
 		}

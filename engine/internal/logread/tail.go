@@ -27,6 +27,8 @@ type Partition struct {
 	// LastSparseSequence is the last sequence of the newest sparse batch that has entered the tail, or 0. Records up to
 	// there are read through the Store even if they are in the tail, so that sparse batches get split.
 	LastSparseSequence wal.Sequence
+	// LastGroupCopySequence is the sequence of the newest group copy (see Audience) that has entered the tail, or 0.
+	LastGroupCopySequence wal.Sequence
 	// Transactions is nil while no transaction is open or aborted. Survivors is nil unless the partition is compacted.
 	Transactions   Transactions
 	Survivors      Survivors

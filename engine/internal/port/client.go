@@ -106,6 +106,15 @@ type NamedClient interface {
 	Names() (client, user string)
 }
 
+// RestrictedClient is an optional interface of a Client whose user may be unable to read some topics. The listener
+// checks the topic that a request names. The engine checks the source topic of each dead letter.
+type RestrictedClient interface {
+	// HasGrants reports false if the client may read everything for as long as it is connected.
+	HasGrants() bool
+	// MayConsume implements logread.Grants. It needs HasGrants.
+	MayConsume(topic []byte) bool
+}
+
 // SilenceAllower is an optional interface of a Client whose connection times out.
 type SilenceAllower interface {
 	// AllowSilence lets the client go without sending or reading for the duration d before its connection is closed. It

@@ -30,8 +30,6 @@ import (
 //	"r" | source journal u8  the last manifest whose dead letters came from that journal
 
 const (
-	// transactionIDHeader names the header in which a dead letter carries its transaction's id.
-	transactionIDHeader = "mortarmq-transaction"
 	// maxDeadLetterBatchLen bounds the number of transactions that are dead-lettered together. targetWriteBytes bounds
 	// their size.
 	maxDeadLetterBatchLen = 256
@@ -263,7 +261,7 @@ func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs ui
 	if tx.delayMs > 0 {
 		m = withHeader(m, batch.DelayHeader, strconv.FormatUint(uint64(tx.delayMs), 10))
 	}
-	m = withHeader(m, transactionIDHeader, tx.id.String())
+	m = withHeader(m, batch.TransactionHeader, tx.id.String())
 	b := &t.scratchBuilder
 	b.Reset()
 	b.Add(&m) // cannot fail: the message is far below the limits of a batch

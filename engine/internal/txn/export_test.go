@@ -10,7 +10,7 @@ const (
 	MaxPending      = maxPendingTransactions
 	KeptOutcomes    = maxStoredOutcomes
 	OutcomeTable    = outcomeTable
-	IDHeader        = transactionIDHeader
+	IDHeader        = batch.TransactionHeader
 	AssumedCheckers = assumedConcurrentChecks
 	MaxSilence      = maxProducerSilence
 )

@@ -67,6 +67,7 @@ func Key(ctx context.Context, c *client.Client, topic string, s *stat.Stall) []b
 	defer cancel()
 	r, err := c.NewReader(ctx, topic, client.ReaderOptions{
 		From: client.AtSequence(s.Sequence), Partitions: []uint16{uint16(s.Partition)}, StopAtEnd: true,
+		GroupCopies: true,
 	})
 	if err != nil {
 		return nil

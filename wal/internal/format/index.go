@@ -199,15 +199,15 @@ func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
 }
 
 // MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp,
-// the latest due time, and whether there is a gap record or a sparse batch.
-func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64, hasGap bool) {
+// the latest due time, and whether there is a gap record, a sparse batch or a redriven message.
+func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64, needsFiltering bool) {
 	var r Record
 	for it := Records(data); it.Next(&r); {
 		b.Mark(&r, off+int64(it.Offset()), len(it.Bytes()))
 		dueMs = max(dueMs, DueTime(&r))
-		hasGap = hasGap || r.IsGap() || r.IsSparse()
+		needsFiltering = needsFiltering || r.IsGap() || r.IsSparse() || r.Flags&FlagRedriven != 0
 	}
-	return r.TimestampMs, dueMs, hasGap
+	return r.TimestampMs, dueMs, needsFiltering
 }
 
 // IndexSize returns the length in bytes of the index file.

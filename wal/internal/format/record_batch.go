@@ -34,6 +34,12 @@ func (r *Record) Count() int {
 // IsSparse reports whether r is a batch that has no message at some of its sequences, from feature level 6.
 func (r *Record) IsSparse() bool { return r.Flags&FlagBatch != 0 && r.Value[0] == batch.SparseVersion }
 
+// NeedsFiltering reports whether some readers must not get r as it is stored. That holds for a control record and a
+// sparse batch, and may hold for a redriven message, which can be meant for one consumer group.
+func (r *Record) NeedsFiltering() bool {
+	return r.Flags&(FlagControl|FlagRedriven) != 0 || r.IsSparse()
+}
+
 // Last returns the last sequence that the record covers.
 func (r *Record) Last() Sequence { return r.Sequence + Sequence(r.Count()) - 1 }
 

@@ -78,7 +78,8 @@ type browseInput struct {
 	From      string `query:"from" maxLength:"64" default:"earliest" doc:"earliest, latest, a sequence, an RFC 3339 time, or an age such as 90m"`
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
 
-	ValueBytes int `query:"value_bytes" minimum:"1" doc:"Longer values are cut to this many bytes. Default: none is"`
+	ValueBytes  int  `query:"value_bytes" minimum:"1" doc:"Longer values are cut to this many bytes. Default: none is"`
+	GroupCopies bool `query:"group_copies" doc:"Include the messages that were redriven to one consumer group"`
 }
 
 type messagePage struct {
@@ -93,6 +94,7 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (out message
 		return out, err
 	}
 	opts := client.ReaderOptions{From: from, Partitions: []uint16{in.Partition}, StopAtEnd: true}
+	opts.GroupCopies = in.GroupCopies
 	err = chargesOf(ctx).readPage(ctx, func(pageBytes int) (size int, err error) {
 		r, err := c.NewReader(ctx, in.Topic, opts)
 		if err != nil {

@@ -22,6 +22,20 @@ type sample struct {
 	from    uint64 // the group's position, as a sequence
 	next    stat.MessageAge
 	takenAt time.Time
+	// copiesEnd is the first sequence from the position on that is not known to be a group copy.
+	copiesEnd uint64
+}
+
+// after returns the sample that replaces s once a search has found age.
+func (s sample) after(done search, age stat.MessageAge, now time.Time) sample {
+	next := sample{from: done.from, next: age, takenAt: now, copiesEnd: done.from}
+	if s.covers(done.from) {
+		next.copiesEnd = max(done.from, s.copiesEnd)
+	}
+	if next.copiesEnd == done.at.Sequence {
+		next.copiesEnd += age.LeadingCopies
+	}
+	return next
 }
 
 // covers reports whether the search has passed through a position.

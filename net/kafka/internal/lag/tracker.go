@@ -71,7 +71,8 @@ type refresh struct {
 	done      chan struct{}
 }
 
-// Fill sets the LagMs of the groups' partitions, where it is known within about twice refreshWait.
+// Fill sets the LagMs of the groups' partitions, where it is known within about twice refreshWait. It also
+// corrects their Lag; see subtractGroupCopies.
 func (t *Tracker) Fill(ctx context.Context, groups []stat.KafkaGroup, src Source) {
 	t.clearIfClockWasSet(src.Now)
 	outdated := t.applySamples(groups, src)
@@ -84,9 +85,10 @@ func (t *Tracker) Fill(ctx context.Context, groups []stat.KafkaGroup, src Source
 			outdated = t.applySamples(groups, src)
 		}
 		if !finished {
-			return
+			break
 		}
 	}
+	t.subtractGroupCopies(groups, src)
 }
 
 // wait reports whether the refresh has finished in time.
@@ -147,7 +149,7 @@ func (t *Tracker) applySamples(groups []stat.KafkaGroup, src Source) map[string]
 			case !sampled:
 				capacity--
 			}
-			from := uint64(p.End) - p.Lag + 1 // a sequence is an offset plus 1
+			from := positionOf(p)
 			p.LagMs = s.lagMs(from, now)
 			if s.isOutdated(from, compacted || p.ReplicaGroup != "", now) {
 				at := stat.LogPosition{Topic: read.Topic, Partition: p.Partition, Sequence: s.resumeAt(from)}
@@ -222,7 +224,7 @@ func (t *Tracker) takeSamples(replicaGroup string, searches []search, src Source
 		t.samples = map[sampleKey]sample{}
 	}
 	for i, s := range searches {
-		t.samples[s.key] = sample{from: s.from, next: ages[i], takenAt: time.Now()}
+		t.samples[s.key] = t.samples[s.key].after(s, ages[i], time.Now())
 	}
 	return true
 }

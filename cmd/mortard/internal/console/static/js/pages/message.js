@@ -71,7 +71,7 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
   const route = path`/topics/${topic}/partitions/${partition}/messages`;
   const content = live(signal, async () => {
     /** @type {MessagePage} */
-    const { messages: [m] } = await get(route, signal, { from: sequence, limit: 1 });
+    const { messages: [m] } = await get(route, signal, { from: sequence, limit: 1, group_copies: true });
     if (m?.sequence !== Number(sequence)) return [empty("This message is not stored", "Retention or compaction has removed it, or it has not been published yet.")];
     return [
       ...letterOrigin(m),
