@@ -57,7 +57,10 @@ func (a *auditor) status(ctx context.Context) (*status, error) {
 		return nil, err
 	}
 	s.addViews("Kafka's DescribeConfigs", "", settings)
-	if err := a.allowForAborts(ctx, s); err != nil {
+	if err := a.noteOpenTransactions(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := a.lowerEndsToVisible(ctx, s); err != nil {
 		return nil, err
 	}
 	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind == offsetGroup }) {
@@ -147,7 +150,7 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 		}
 		final.Letters = append(final.Letters, letters...)
 	}
-	final.Removed, err = readAll(ctx, c, topic, func(m client.StoredMessage) error {
+	final.Removed, err = readAll(ctx, c, topic, withCopies, func(m client.StoredMessage) error {
 		final.Log = append(final.Log, a.entryOf(m))
 		return nil
 	})
@@ -167,7 +170,7 @@ func (a *auditor) noteLetters(ctx context.Context, group string) (int, error) {
 }
 
 func (a *auditor) readLetters(ctx context.Context, c *client.Client, group string) (letters []check.Letter, err error) {
-	_, err = readAll(ctx, c, client.DeadLetterTopic(group), func(m client.StoredMessage) error {
+	_, err = readAll(ctx, c, client.DeadLetterTopic(group), withoutCopies, func(m client.StoredMessage) error {
 		var e deadletter.Envelope
 		value, err := e.Decode(m.Value)
 		if err == nil {
@@ -184,9 +187,9 @@ func (a *auditor) readLetters(ctx context.Context, c *client.Client, group strin
 
 // readAll reads a topic to its end, and returns how many messages each partition has lost to retention.
 func readAll(
-	ctx context.Context, c *client.Client, name string, each func(client.StoredMessage) error,
+	ctx context.Context, c *client.Client, name string, view logView, each func(client.StoredMessage) error,
 ) (removed map[int]uint64, err error) {
-	r, err := c.NewReader(ctx, name, client.ReaderOptions{StopAtEnd: true})
+	r, err := c.NewReader(ctx, name, client.ReaderOptions{StopAtEnd: true, GroupCopies: view == withCopies})
 	if err != nil {
 		return nil, err
 	}

@@ -182,7 +182,7 @@ func (m *importRun) reachEnd(ctx context.Context, c *importClient, p *sourcePart
 
 // readNode records all that the Go client gets from one node.
 func (m *importRun) readNode(ctx context.Context, n *node) error {
-	replica, err := m.run.auditor.readReplica(ctx, m.run.site.groups[0], n, importedTopic, 0)
+	replica, err := m.run.auditor.readReplica(ctx, m.run.site.groups[0], n, importedTopic, 0, withoutCopies)
 	if err != nil {
 		return err
 	}

@@ -148,7 +148,7 @@ func (q *jobQueue) readDrained(ctx context.Context) error {
 		return fmt.Errorf("its groups are %+v", groups)
 	}
 	var log []check.QueuedJob
-	_, err = readAll(ctx, c, queueTopic, func(m client.StoredMessage) error {
+	_, err = readAll(ctx, c, queueTopic, withoutCopies, func(m client.StoredMessage) error {
 		log = append(log, queuedJob(m.Properties.ID, m.Partition, m.Sequence))
 		return nil
 	})

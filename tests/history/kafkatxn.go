@@ -75,9 +75,8 @@ func (p *Plan) hasKafkaTransactions() bool {
 // move them to disk.
 func (p *Plan) pagesAborts() bool { return p.Seed%4 >= 2 && p.hasKafkaTransactions() }
 
-// allowForAborts lowers each partition's end to its last visible message, which is as far as a Kafka group commits.
-// It also reports the transactions that are open.
-func (a *auditor) allowForAborts(ctx context.Context, s *status) error {
+// noteOpenTransactions adds the Kafka transactions that are open to s.
+func (a *auditor) noteOpenTransactions(ctx context.Context, s *status) error {
 	if !a.plan.hasKafkaTransactions() {
 		return nil
 	}
@@ -92,13 +91,5 @@ func (a *auditor) allowForAborts(ctx context.Context, s *status) error {
 	for _, open := range resp.TransactionStates {
 		s.missing = append(s.missing, open.TransactionalID+" has an open Kafka transaction")
 	}
-	if len(s.missing) > 0 || !a.plan.hasKafkaGroups() {
-		return nil
-	}
-	final, err := a.read(ctx)
-	clear(s.last)
-	for _, e := range final.Log {
-		s.last[e.At.Partition] = e.At.Sequence
-	}
-	return err
+	return nil
 }

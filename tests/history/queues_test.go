@@ -12,8 +12,8 @@ var keyedRedrive = inProduction(func(p *Plan) bool {
 	}
 	another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
 	viaFollower := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.viaFollower })
-	return another && viaFollower && p.killsTheLeaderOfThree()
-}, keyedJobs, keyedRetry, redriven)
+	return another && p.hasKafkaGroups() && viaFollower && p.killsTheLeaderOfThree()
+}, keyedJobs, keyedRetry, redriven, copySkipped)
 
 func TestHistory_OrderPerKeyAndARedriveToOneGroupSurviveLeaderKills(t *testing.T) {
 	keyedRedrive.run(t)

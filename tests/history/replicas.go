@@ -14,10 +14,11 @@ import (
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
-// readReplicas records which replica group has each partition, and the log of every follower.
+// readReplicas records which replica group has each partition, and the log of every follower. After a redrive,
+// it also records what every node shows an ordinary reader.
 func (a *auditor) readReplicas(ctx context.Context) error {
 	homes := map[int]string{}
-	var replicas []check.Replica
+	var replicas, readers []check.Replica
 	for _, g := range a.site.groups {
 		leader := g.lastLeader()
 		var first int
@@ -28,20 +29,38 @@ func (a *auditor) readReplicas(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, n := range filter(g.Nodes, func(n *node) bool { return n.ID != leader }) {
-			var r check.Replica
-			err := retry(ctx, "reading the log of "+n.Name, func() (err error) {
-				r, err = a.readReplica(ctx, g, n, topic, first)
-				return err
-			})
-			if err != nil {
+		followers := filter(g.Nodes, func(n *node) bool { return n.ID != leader })
+		logs, err := a.readNodes(ctx, g, followers, first, withCopies)
+		if err != nil {
+			return err
+		}
+		replicas = append(replicas, logs...)
+		if a.plan.redrives() && a.plan.mixedWith == "" {
+			if logs, err = a.readNodes(ctx, g, g.Nodes, first, withoutCopies); err != nil {
 				return err
 			}
-			replicas = append(replicas, r)
+			readers = append(readers, logs...)
 		}
 	}
-	a.rec.update(func(h *check.History) { h.Homes, h.Replicas = homes, replicas })
+	a.rec.update(func(h *check.History) { h.Homes, h.Replicas, h.Readers = homes, replicas, readers })
 	return nil
+}
+
+// readNodes reads the log of each of the given nodes of a replica group.
+func (a *auditor) readNodes(ctx context.Context, g *replicaGroup, nodes []*node, first int, view logView) (
+	[]check.Replica, error,
+) {
+	logs := make([]check.Replica, len(nodes))
+	for i, n := range nodes {
+		err := retry(ctx, "reading the log of "+n.Name, func() (err error) {
+			logs[i], err = a.readReplica(ctx, g, n, topic, first, view)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return logs, nil
 }
 
 // locate adds the partitions of a replica group to homes, and returns the number of its first.
@@ -62,10 +81,10 @@ func locate(g *replicaGroup, homes map[int]string) (first int, err error) {
 }
 
 // readReplica reads one node's log of a topic. first is the topic's number for the node's partition 0.
-func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, name string, first int) (
+func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, name string, first int, view logView) (
 	r check.Replica, err error,
 ) {
-	if name == topic && a.plan.compacted { // only a leader serves such a topic
+	if name == topic && a.plan.compacted && len(g.Nodes) > 1 { // only a leader serves such a topic
 		if _, err := a.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(n.ID)); err != nil {
 			return r, err
 		}
@@ -99,7 +118,7 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, nam
 	}
 	defer c.Close()
 	r = check.Replica{Node: n.Name, Removed: map[int]uint64{}}
-	removed, err := readAll(ctx, c, name, func(m client.StoredMessage) error {
+	removed, err := readAll(ctx, c, name, view, func(m client.StoredMessage) error {
 		m.Partition += uint16(first)
 		r.Log = append(r.Log, a.entryOf(m))
 		return nil

@@ -56,6 +56,7 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 	defer file.Close()
 	rec = &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds), events: tally{}}
 	rec.history.Spread, rec.history.Compacted = p.spread(), p.compacted && !p.has(compaction)
+	rec.history.KafkaSeesCopies = p.mixedWith != ""
 	rec.log.Printf("seed %d:\n%s", p.Seed, p)
 
 	r := &run{plan: p, patience: patience, rec: rec}

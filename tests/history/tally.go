@@ -31,6 +31,7 @@ const (
 	keyedJobs   event = "jobs in order per key"
 	keyedRetry  event = "retries in order per key"
 	redriven    event = "dead letters redriven"
+	copySkipped event = "redriven copies that readers and a Kafka group skipped"
 	rocketSends event = "RocketMQ sends"
 	rocketJobs  event = "RocketMQ jobs"
 
@@ -89,6 +90,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		stored[e.ID()] = true
 		t.count(inAddedPartition, e.At.Partition >= p.partitions)
 		t.count(redriven, e.RedrivenTo != "")
+		t.count(copySkipped, e.RedrivenTo != "" && p.hasKafkaGroups() && len(h.Readers) > 0)
 		t.count(redrivenInAFault, e.RedrivenTo != "" && (p.redriven == nil || e.RedrivenTo != p.redriven.name))
 	}
 	for _, m := range h.Messages {

@@ -57,7 +57,7 @@ func (p *Plan) users() []*user {
 			u.Publish, u.Groups = []string{g.name + ".output"}, append(u.Groups, g.name+".*")
 		}
 		users = append(users, u, &user{
-			Name: redriveUser(g), Publish: theTopic, Consume: []string{"$dlq." + g.name},
+			Name: redriveUser(g), Publish: theTopic, Consume: []string{topic, "$dlq." + g.name},
 			Groups: []string{"mortarmq.redrive"},
 		})
 	}

@@ -62,6 +62,9 @@ func Explain(h *History) ([]Violation, Excuses) {
 	for _, r := range h.Replicas {
 		c.checkReplica(r)
 	}
+	for _, r := range h.Readers {
+		c.checkReader(r)
+	}
 	return slices.Concat(c.violations, CheckSettings(h.Changes, h.Views), CheckEpochs(h.Epochs), h.Incidents), c.excused
 }
 

@@ -10,7 +10,7 @@ type Redrive struct {
 	Jobs   []*Job
 }
 
-// checkFinalRedrive requires each dead letter to come back to its group, and to no other native one. An interrupted
+// checkFinalRedrive requires each dead letter to come back to its group, and to no other one. An interrupted
 // redrive may copy a message twice.
 func (c *checker) checkFinalRedrive() {
 	r := c.Redrive
@@ -36,7 +36,7 @@ func (c *checker) checkFinalRedrive() {
 		}
 	}
 	for _, j := range r.Jobs {
-		sees := func(g *Group) bool { return g.Name == j.Group && (g.ByOffset || g.Name == r.Group) }
+		sees := func(g *Group) bool { return g.Name == j.Group && c.getsCopies(g, r.Group) }
 		if !slices.ContainsFunc(c.Groups, sees) {
 			c.report(Redelivered, "%s got %s at %s, which was redriven to %s alone", j.Worker, j.ID(), j.At, r.Group)
 		}

@@ -77,7 +77,7 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 	case !m.publishable():
 		g.report(Phantom, "%s got %s, which was refused or never committed", j.Worker, m)
 	case e.ID() == m.ID():
-		if e.RedrivenTo != "" && e.RedrivenTo != g.Name && !g.ByOffset &&
+		if e.RedrivenTo != "" && !g.getsCopies(g.Group, e.RedrivenTo) &&
 			!g.excuse(restoredDelivery, g.deliveryUndone(j, m)) {
 			g.report(Redelivered, "%s got %s at %s, which was redriven to %s alone", j.Worker, m, j.At, e.RedrivenTo)
 		}

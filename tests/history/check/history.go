@@ -24,6 +24,8 @@ type History struct {
 	Compacted bool
 	// PagesAborts is set if the brokers store aborted ranges in control records, each of which takes a sequence.
 	PagesAborts bool
+	// KafkaSeesCopies is set if some brokers are of a release that gives Kafka's groups the copies of other groups.
+	KafkaSeesCopies bool
 	// Messages are in the order in which they were sent.
 	Messages     []*Message
 	Groups       []*Group
@@ -47,6 +49,8 @@ type History struct {
 	Homes map[int]string
 	// Replicas are the followers' logs, read after Final.
 	Replicas []Replica
+	// Readers are the logs as an ordinary reader got them from each node, after Replicas.
+	Readers []Replica
 	// Redrive is a redrive that was recorded apart from the history before it. Redrives is more general.
 	Redrive *Redrive
 	// Import is empty unless a second topic was imported.

@@ -15,6 +15,11 @@ type RedriveRequest struct {
 	Sent, Told, Ended Time
 }
 
+// getsCopies reports whether g may get the copies that were redriven to the group called target.
+func (c *checker) getsCopies(g *Group, target string) bool {
+	return g.Name == target || (g.ByOffset && c.KafkaSeesCopies)
+}
+
 // isOfCopy reports whether j ran a redriven copy. If the log no longer tells, a redrive must have preceded it, with a
 // dead letter of an earlier position, unless a restore may have discarded that.
 func (c *checker) isOfCopy(j *Job, g *Group) bool {
@@ -22,7 +27,7 @@ func (c *checker) isOfCopy(j *Job, g *Group) bool {
 		return e.RedrivenTo != ""
 	}
 	return slices.ContainsFunc(c.Redrives, func(r RedriveRequest) bool {
-		if r.Sent > j.Started || (r.Group != g.Name && !g.ByOffset) {
+		if r.Sent > j.Started || !c.getsCopies(g, r.Group) {
 			return false
 		}
 		original := func(o *Job) bool {
@@ -126,7 +131,7 @@ func (g *groupChecker) checkRedriven(m *Message, l Letter, copies []Position) {
 	purged := slices.ContainsFunc(g.Redrives, func(r RedriveRequest) bool {
 		unseen := &Message{Sent: max(r.Sent, l.Written-clockSlack), Outcome: Confirmed, At: Position{partition, 0}}
 		places := g.positions.candidates(unseen)
-		for _, j := range g.deliveries[m.ID()] { // a Kafka group gets the copy too, and so shows its position
+		for _, j := range g.deliveries[m.ID()] { // with KafkaSeesCopies, a Kafka group shows the copy's position
 			if g.ofCopy[j] && later(j.At) && j.Started >= unseen.Sent {
 				places = append(places, j.At)
 			}

@@ -47,7 +47,17 @@ func TestCheck_RedrivesInTheMiddleOfARun(t *testing.T) {
 	unread := func(h *History) {
 		h.Jobs = slices.DeleteFunc(h.Jobs, func(j *Job) bool { return j.Group == "g" && j.At.Sequence == 4 })
 	}
-	onlyKafka := all(asked, first, otherGroup(true), unread, empty)
+	reader := func(indexes ...int) edit {
+		return func(h *History) {
+			r := Replica{Node: "n1", Removed: h.Removed}
+			for _, i := range indexes {
+				r.Log = append(r.Log, h.Log[i])
+			}
+			h.Readers = append(h.Readers, r)
+		}
+	}
+	olderRelease := func(h *History) { h.KafkaSeesCopies = true }
+	onlyKafka := all(olderRelease, asked, first, otherGroup(true), unread, empty)
 	requireVerdicts(t, []verdict{
 		{"one copy", "", []edit{asked, first}},
 		{"no copy", "lost", []edit{asked}},
@@ -65,7 +75,11 @@ func TestCheck_RedrivesInTheMiddleOfARun(t *testing.T) {
 		{"the next redrive leaves it", "lost", []edit{failsAgain, redriveAt(45*s, true)}},
 		{"nobody rejected the copy", "blameless", []edit{failsAgain, func(h *History) { h.Jobs = h.Jobs[:3] }}},
 		{"another native group gets it", "redelivered", []edit{asked, first, otherGroup(false)}},
-		{"a Kafka group gets it", "", []edit{asked, first, otherGroup(true)}},
+		{"a Kafka group gets it", "redelivered", []edit{asked, first, otherGroup(true)}},
+		{"it gets it from an older release", "", []edit{olderRelease, asked, first, otherGroup(true)}},
+		{"a reader skips it", "", []edit{asked, first, reader(0, 1, 2)}},
+		{"a reader gets it", "redelivered", []edit{asked, first, reader(0, 1, 2, 3)}},
+		{"a reader skips its original too", "diverged", []edit{asked, first, reader(0, 1)}},
 		{"a copy replaces its original", "lost misplaced", []edit{compacted, asked, first, drop(2)}},
 		{"a copy vanishes", "misplaced", []edit{asked, first, drop(3)}},
 		{"compaction removes a copy", "", []edit{compacted, asked, first, drop(3)}},

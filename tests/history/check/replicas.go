@@ -1,5 +1,7 @@
 package check
 
+import "slices"
+
 // Diverged is the rule that a follower has the leader's log.
 const Diverged Rule = "diverged"
 
@@ -30,6 +32,17 @@ func (c *checker) checkReplica(r Replica) {
 			c.report(Diverged, "%s has %.60q at %s, and the leader %.60q", r.Node, e.Content, e.At, leaders.Content)
 		}
 	}
+}
+
+// checkReader requires an ordinary reader to get the log without the copies that were redriven to one group.
+func (c *checker) checkReader(r Replica) {
+	isCopy := func(e Entry) bool { return e.RedrivenTo != "" }
+	for _, e := range filter(r.Log, isCopy) {
+		c.report(Redelivered, "%s shows a reader %s at %s, which was redriven to %s alone", r.Node, e.ID(), e.At,
+			e.RedrivenTo)
+	}
+	r.Log = slices.Concat(r.Log, filter(c.Log, isCopy))
+	c.checkReplica(r)
 }
 
 // mayBeExtra reports whether a follower may have an entry that the leader's log, which ended at end, did not have:

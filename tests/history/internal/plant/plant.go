@@ -129,7 +129,8 @@ func newTrial(h *check.History, round int) *trial {
 		messages: map[string]*check.Message{}, victims: map[string]bool{}, jobs: map[string][]*check.Job{},
 	}
 	t.Log, t.Jobs, t.Letters = slices.Clone(h.Log), slices.Clone(h.Jobs), slices.Clone(h.Letters)
-	t.Removed, t.Replicas = maps.Clone(h.Removed), nil // intact followers would give a loss away
+	t.Removed = maps.Clone(h.Removed)
+	t.Replicas, t.Readers = nil, nil // intact logs would give a loss away
 	for i, m := range h.Messages {
 		t.messages[m.ID()], t.victims[m.ID()] = m, i%rounds == round
 	}
