@@ -23,7 +23,7 @@ func eachLetter(ctx context.Context, inv *invocation.Invocation, group string, f
 	if err != nil {
 		return err
 	}
-	_, last, err := letterRange(ctx, inv, group, topic)
+	first, last, err := letterRange(ctx, inv, group, topic)
 	if s := (*spreadLetters)(nil); errors.As(err, &s) {
 		return eachSpreadLetter(ctx, inv, s.cluster, group, f, from, visit)
 	}
@@ -42,20 +42,41 @@ func eachLetter(ctx context.Context, inv *invocation.Invocation, group string, f
 		return err
 	}
 	defer c.Close()
+	gaps := letterGaps{next: max(first, from), end: last + 1}
 	each := func(m client.StoredMessage) error {
 		l, err := dlq.Decode(topic, m)
 		if err != nil {
 			return err
 		}
 		l.Redriven = redriven(l.Sequence)
-		return exit.OrLocal(visit(c, l))
+		err = visit(c, l)
+		gaps.add(l.Sequence, errors.Is(err, dlq.Stop))
+		return exit.OrLocal(err)
 	}
 	err = dlq.Read(ctx, c, topic, from, inv.Timeout, each)
 	if errors.Is(err, client.ErrBrokerTooOld) {
 		err = messages.ReadThroughGroup(ctx, inv, c, topic, from, last, each)
 	}
+	if hidden := gaps.total(); err == nil && hidden > 0 {
+		inv.Note("%s", dlq.HiddenText(hidden))
+	}
 	return letterError(inv, err)
 }
+
+// letterGaps counts the sequences before end that a read of dead letters has left out, because the user may not consume
+// their source topics.
+type letterGaps struct{ next, end, passed uint64 }
+
+// add notes the dead letter that was read next, and whether the read stops there.
+func (g *letterGaps) add(sequence uint64, stops bool) {
+	g.passed += sequence - min(g.next, sequence)
+	g.next = sequence + 1
+	if stops {
+		g.end = g.next
+	}
+}
+
+func (g *letterGaps) total() uint64 { return g.passed + g.end - min(g.next, g.end) }
 
 // letterError gives an error of package dlq its exit code.
 func letterError(inv *invocation.Invocation, err error) error {

@@ -69,7 +69,7 @@ func TestAPI_ReasonsAndTargetedRedrivesNeedTheirGrants(t *testing.T) {
 		"root":      {"publish": all, "consume": all, "admin": all},
 		"operator":  {"admin": topic},
 		"publisher": {"publish": topic},
-		"rescuer":   {"publish": topic, "consume": {"$dlq.g"}},
+		"rescuer":   {"publish": topic, "consume": {"t", "$dlq.g"}},
 	})})
 	root := callerOf(t, d, "root")
 	root.ok("PUT topics/t", `{"partitions":1}`)

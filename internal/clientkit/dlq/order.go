@@ -35,6 +35,7 @@ type sequencer struct {
 	next     uint64 // no earlier dead letter is expected
 	admitted int    // in this membership
 	rejoins  int    // since one that made progress
+	hidden   hiddenLetters
 }
 
 // refresh reads which dead letters are open. Retention or another run may have taken some since the last call.
@@ -56,13 +57,13 @@ func (s *sequencer) refresh(ctx context.Context, c *client.Client, topic string)
 
 func (s *sequencer) gaveUp() bool { return s.rejoins > maxRejoins }
 
-// admit reports whether every open dead letter before sequence has been admitted.
+// admit reports whether every open dead letter before sequence has been admitted or is hidden.
 func (s *sequencer) admit(sequence uint64) bool {
 	if s.store == nil {
 		return true
 	}
 	for ; s.next < sequence; s.next++ {
-		if !s.store.redriven(s.next) {
+		if !s.store.redriven(s.next) && !s.hidden.sequences[s.next] {
 			return false
 		}
 	}
