@@ -10,13 +10,13 @@ func (b *cursorRig) withhold(want Sequence) {
 	if seq, _, ok := b.c.Peek(b.now); !ok || seq != want {
 		b.t.Fatalf("the next message is %d, want %d", seq, want)
 	}
-	WithholdingOf(b.c).Withhold(want, 1000+DeliveryID(want), time.Minute, b.now)
+	b.c.book.Withhold(b.c, want, 1000+DeliveryID(want), time.Minute, b.now)
 }
 
 func TestWithholding_AMessageStaysUnfinishedAndUsesNoAttempt(t *testing.T) {
 	for name, end := range map[string]func(*cursorRig){
 		"the time passes":   func(b *cursorRig) { b.advance(2 * time.Minute) },
-		"it is released":    func(b *cursorRig) { WithholdingOf(b.c).ReleaseAll(b.now) },
+		"it is released":    func(b *cursorRig) { b.c.book.ReleaseWithheld(b.c, b.now) },
 		"the node restarts": (*cursorRig).restart,
 		"it is held twice": func(b *cursorRig) {
 			b.advance(2 * time.Minute)
@@ -50,7 +50,7 @@ func TestWithholding_ReleaseKeepsABackoff(t *testing.T) {
 	b.c.Committed(1)
 	b.nack(b.take())
 	b.commit()
-	WithholdingOf(b.c).ReleaseAll(b.now)
+	b.c.book.ReleaseWithheld(b.c, b.now)
 	b.advance(30 * time.Minute)
 	b.wantNothing()
 }

@@ -83,11 +83,13 @@ func (s *twoTeams) finish(k *client.Consumer, want ...uint64) {
 		_, err := k.Receive(ctx, m)
 		harness.Check(s.t, err)
 		harness.Check(s.t, m[0].AckSync(ctx))
-		if got = append(got, m[0].Sequence); m[0].Attempt != 1 {
+		got = append(got, m[0].Sequence)
+		if m[0].Attempt != 1 {
 			s.t.Errorf("dead letter %d is at attempt %d", m[0].Sequence, m[0].Attempt)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		s.t.Fatalf("got the dead letters %v, want %v", got, want)
 	}
 }

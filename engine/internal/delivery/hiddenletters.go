@@ -57,7 +57,7 @@ func (t *partitionTurn) passHiddenLetter() bool {
 		if t.con.suspectScheduler.memberCount > 1 {
 			wait = sharedHiddenLetterRecheck
 		}
-		ledger.WithholdingOf(rd.cur).Withhold(t.seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), wait, d.leaseNow)
+		d.ledger.stateMachine.Withhold(rd.cur, t.seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), wait, d.leaseNow)
 	}
 	return true
 }
@@ -66,7 +66,7 @@ func (t *partitionTurn) passHiddenLetter() bool {
 // paused.
 func (rd *groupReader) offerHiddenLetters() {
 	if rd.group.readsDeadLetters {
-		ledger.WithholdingOf(rd.cur).ReleaseAll(rd.loop.leaseNow)
+		rd.loop.ledger.stateMachine.ReleaseWithheld(rd.cur, rd.loop.leaseNow)
 		rd.loop.wakeReader(rd)
 	}
 }
