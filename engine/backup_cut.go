@@ -47,6 +47,9 @@ func (e *Engine) takeBackupCut(ctx context.Context) (*backupCut, error) {
 		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata), LastTopic: cut.LastTopic,
 	}
 	m.ClockSteps = e.clock.Record().Steps
+	if m.Final {
+		m.Fence = cut.FenceID
+	}
 	for _, t := range cut.Topics {
 		m.Topics = append(m.Topics, backup.Topic{ID: t.ID, Incarnation: t.Incarnation, Name: t.Name})
 	}

@@ -18,6 +18,7 @@ type Cut struct {
 	Epoch        uint32
 	FeatureLevel uint16
 	Fenced       bool
+	FenceID      uint64 // see metadata.State.FenceID
 	MutationID   uint64
 	Metadata     []byte // a snapshot of the metadata, without the write fence
 	Ledgers      []CutLedger
@@ -74,6 +75,7 @@ func (c *Coordinator) takeCut() (*Cut, error) {
 	cut := &Cut{
 		Epoch: uint32(c.nodeStatus.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),
+		FenceID: c.meta.FenceID(),
 	}
 	for journal := range c.layout.JournalCount {
 		cursors, position, ok := loops.SnapshotCursors(journal)

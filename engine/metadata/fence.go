@@ -29,9 +29,34 @@ func (r *fieldReader) readWriteFence() *WriteFence {
 // Fenced reports whether writes are fenced.
 func (s *State) Fenced() bool { return s.writesFenced }
 
+// FenceID tells a fence from a later one: it is the id of the mutation that set the fence. It is 0 if writes are not
+// fenced, or were fenced below the level of feature.FenceIDs.
+func (s *State) FenceID() uint64 { return s.fenceID }
+
+func (s *State) hasFenceIDs() bool { return feature.Level(s.FeatureLevel()) >= feature.FenceIDs.Level }
+
+func (s *State) appendFenceID(dst []byte) []byte {
+	if s.writesFenced && s.hasFenceIDs() {
+		dst = bigEndian.AppendUint64(dst, s.fenceID)
+	}
+	return dst
+}
+
+func (s *State) readFenceID(r *fieldReader) {
+	if s.writesFenced && s.hasFenceIDs() {
+		s.fenceID = r.U64()
+	}
+}
+
 func (s *State) applyWriteFence(m *WriteFence) error {
 	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
 		return invalidMutationError("write fence at feature level %d", s.FeatureLevel())
+	}
+	switch {
+	case !m.On:
+		s.fenceID = 0
+	case !s.writesFenced && s.hasFenceIDs(): // a repeated final backup keeps the fence that it finds
+		s.fenceID = s.lastMutationID + 1
 	}
 	s.writesFenced = m.On
 	return nil

@@ -23,7 +23,7 @@ import (
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
 //	version 6: see addedPartitionsSnapshotVersion
 //	version 7: see kafkaHomeSnapshotVersion
-//	feature level 7: see predatesKafkaChecksBit and implicitBit
+//	feature level 7: see predatesKafkaChecksBit and implicitBit; if writes are fenced, the fence's id u64 follows the origin
 //
 // The lowest version that can hold the state is written, so that older brokers can read it. Topics, groups and members
 // are sorted by id, and trimmed partitions by topic and number, so equal states have equal bytes.
@@ -80,6 +80,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	}
 	if s.finalizedFeatureLevel != 0 {
 		dst = s.appendOrigin(s.deletedTopicIDs.appendSnapshot(bigEndian.AppendUint16(dst, s.encodeFeatureLevelField())))
+		dst = s.appendFenceID(dst)
 	}
 	if !s.routes.empty() {
 		dst = append(s.routes.appendSnapshot(dst), stamps...)
@@ -197,6 +198,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		if moved {
 			s.readOrigin(&r)
 		}
+		s.readFenceID(&r)
 	}
 	if v >= routesSnapshotVersion {
 		s.readRoutes(&r)

@@ -130,6 +130,7 @@ type State struct {
 	leaderNodeID          uint16
 	finalizedFeatureLevel uint16   // the feature level; 0 until it is first raised
 	writesFenced          bool     // see WriteFence
+	fenceID               uint64   // see FenceID
 	originClusterID       [16]byte // see Origin
 	highestTopicID        uint16
 	highestGroupID        uint16

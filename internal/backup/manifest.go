@@ -28,6 +28,10 @@ import (
 // Format is the version of the manifest and of the directory layout.
 const Format = 1
 
+// SkippedEpochs is how many leader epochs every restore skips, unless the backup's epoch is already far higher. Data
+// whose leader has at most this epoch was therefore never restored.
+const SkippedEpochs = 1024
+
 // Limits of a backup.
 const (
 	MaxManifestBytes = 256 << 20
@@ -62,7 +66,9 @@ type Manifest struct {
 	// Releases up to 0.5.0 ignore them.
 	ClockSteps []wallclock.RecordedStep `json:"clock_steps,omitempty"`
 	// Final reports that the source's writes were fenced, so it had acknowledged nothing that is missing here.
-	Final        bool   `json:"final"`
+	Final bool `json:"final"`
+	// Fence is the id of that fence, or 0 if it has none; see metadata.State.FenceID.
+	Fence        uint64 `json:"fence,omitempty"`
 	FeatureLevel uint16 `json:"feature_level"`
 	// Epoch is the source's leader epoch. No record or snapshot has a higher one.
 	Epoch uint32 `json:"epoch"`

@@ -83,7 +83,7 @@ var (
 
 	KeyHash        = Feature{"key-hash", 7, "topic setting key_hash: clients hash keys as the topic says"}
 	ImplicitGroups = Feature{"implicit-groups", 7, "a group that was created without settings can be declared later"}
-	RestorePoints  = Feature{"restore-points", 7, "a restore records where each partition ended, and pauses retention"}
+	FenceIDs       = Feature{"fence-ids", 7, "a final backup's fence is told apart from a later one"}
 	KafkaStarts    = Feature{"kafka-starts", 7, "a Kafka group's lag before its first commit survives a restart"}
 
 	KeylessIDs  = Feature{"keyless-ids", 7, "ids of messages without a key do not delay adding partitions"}
@@ -100,7 +100,7 @@ func All() []Feature {
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
 		SavedLeases, ImportedTimes, SparseBatches, TimeIndex, PublishOnce, Cancel, QueueLimits, OperatorMarks,
-		KeyHash, ImplicitGroups, RestorePoints, KafkaStarts, KeylessIDs, KafkaChecks,
+		KeyHash, ImplicitGroups, FenceIDs, KafkaStarts, KeylessIDs, KafkaChecks,
 	}
 }
 

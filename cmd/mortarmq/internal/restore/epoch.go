@@ -14,7 +14,7 @@ import (
 // A restore can ask neither, so it skips more epochs than they can plausibly have used.
 const (
 	// sourceEpochs are skipped in any case.
-	sourceEpochs = 1024
+	sourceEpochs = backup.SkippedEpochs
 	// epochsPerRootSecond times the square root of the backup's age in seconds are skipped too, so that a later restore
 	// starts above an earlier one. The root separates restores of a fresh backup that are seconds apart, and yet skips
 	// only 180,000 epochs after a year.
