@@ -28,6 +28,8 @@ type dataDirLayout struct {
 	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory's feature level
 	// first exceeds the base level.
 	ClusterID []byte `json:"cluster_id,omitempty"`
+	// Switching is set only in switchInProgressLayout.
+	Switching bool `json:"switching,omitempty"`
 }
 
 func newLayout(journals int, level uint16) dataDirLayout {

@@ -50,9 +50,11 @@ func (d RestoreDir) Shard(i int) wal.Image {
 func (d RestoreDir) Begin() error { return writeLayout(string(d), restoreInProgressLayout) }
 
 // Incomplete reports whether Begin was called without Finish.
-func (d RestoreDir) Incomplete() bool {
+func (d RestoreDir) Incomplete() bool { return d.hasMarker(restoreInProgressLayout) }
+
+func (d RestoreDir) hasMarker(l dataDirLayout) bool {
 	b, _ := os.ReadFile(filepath.Join(string(d), layoutFileName)) // opening the layout reports any error
-	marker, _ := json.Marshal(restoreInProgressLayout)
+	marker, _ := json.Marshal(l)
 	return bytes.Equal(bytes.TrimSpace(b), marker) // a damaged file must not pass for the marker
 }
 
@@ -107,12 +109,16 @@ func MarkRestoredProducers(states []wal.ImageState) error {
 	return nil
 }
 
-// checkRestoreComplete refuses a data directory whose restore has not finished.
+// checkRestoreComplete refuses a data directory whose restore or switch has not finished.
 func (o *Options) checkRestoreComplete() error {
-	if o.Stepped || !RestoreDir(o.DataDir).Incomplete() {
-		return nil
+	switch dir := RestoreDir(o.DataDir); {
+	case o.Stepped:
+	case dir.Incomplete():
+		return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
+	case dir.Switching():
+		return errors.New("a switch of the data directory was interrupted: run mortarmq restore switch again")
 	}
-	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
+	return nil
 }
 
 // consumeRestoreReceipt removes the RestoreReceipt file when a restored node first becomes a voter. If that happens

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,7 +59,7 @@ Columns: cluster_id, created, final, messages, bytes, copied_bytes.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&final, "final", false, "fence the source's writes before the last increment")
-	cmd.AddCommand(backupVerify(inv), backupUnfence(inv))
+	cmd.AddCommand(backupVerify(inv), backupCheckFence(inv), backupUnfence(inv))
 	return cmd
 }
 
@@ -76,6 +77,9 @@ func (s backupSource) Backup(ctx context.Context, request protocol.Backup) ([]by
 }
 
 func takeBackup(ctx context.Context, inv *invocation.Invocation, dir string, final bool) error {
+	if err := refuseURL(dir); err != nil {
+		return err
+	}
 	c, err := inv.Dial(ctx)
 	if err != nil {
 		return err
@@ -98,6 +102,27 @@ func takeBackup(ctx context.Context, inv *invocation.Invocation, dir string, fin
 		inv.Note(`the source is fenced and refuses writes until "mortarmq backup unfence"`)
 	}
 	return invocation.PrintRow(inv, backupRowOf(&result.Manifest, result.Copied))
+}
+
+// urlPrefix matches how a URL begins, including the nested form s3:https://.
+var urlPrefix = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.-]+:)+/`)
+
+// refuseURL keeps a URL from being taken for a relative path. A Windows drive has only one letter, and passes.
+func refuseURL(dir string) error {
+	if urlPrefix.MatchString(dir) {
+		return exit.Usagef("%q is a URL, but only local directories are supported: name one, and copy it with a tool "+
+			"such as restic (see docs/reference/deployment.md#keep-generations-in-s3)", dir)
+	}
+	return nil
+}
+
+// openBackup is backup.Open for a command's argument.
+func openBackup(dir string) (*backup.Backup, error) {
+	if err := refuseURL(dir); err != nil {
+		return nil, err
+	}
+	b, err := backup.Open(dir)
+	return b, backupError(err)
 }
 
 // backupError gives an error of package backup its exit code.
@@ -146,9 +171,9 @@ Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
 		Example: "  mortarmq backup verify /backup/mortarmq",
 		Args:    cli.Names(1),
 		RunE: cli.Action(func(ctx context.Context, args []string) error {
-			b, err := backup.Open(args[0])
+			b, err := openBackup(args[0])
 			if err != nil {
-				return backupError(err)
+				return err
 			}
 			defer b.Close()
 			if manifestOnly {
@@ -177,8 +202,8 @@ func backupUnfence(inv *invocation.Invocation) *cobra.Command {
 		Short: "Let a broker accept writes again after a final backup",
 		Long: `Lift the fence that "mortarmq backup --final" has set. Running it again is harmless.
 
-Stop any broker that was restored from the final backup first. Otherwise both accept writes, and clients that know
-both addresses split their messages between them.`,
+That calls a move off: "mortarmq restore switch" and "mortarmq backup check-fence" then refuse the backup. If brokers
+that were restored from it already run, stop them first, or clients split their messages between the two.`,
 		Example: "  mortarmq backup unfence",
 		Args:    cli.Names(0),
 		RunE: cli.Action(func(ctx context.Context, _ []string) error {

@@ -14,7 +14,7 @@ var guard = cli.Guard{
 		"connections", "context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
 		"groups describe", "groups list", "hash-password", "hash-token", "leader get", "topics describe",
 		"topics list", "trace", "tx list", "version", "import kafka acls", "import kafka verify",
-		"groups delayed", "groups retries", "groups running", "latency",
+		"groups delayed", "groups retries", "groups running", "latency", "backup check-fence",
 	},
 	LastWins: []string{
 		"restore", "bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",

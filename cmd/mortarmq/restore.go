@@ -39,7 +39,9 @@ no broker has started on. In that case only what is new in the backup is copied.
 directory of an interrupted restore; run the command again to finish it.
 
 --shards divides the data among more shards. Use the same count in every run and on every node. It can
-never be lowered. See docs/operating/add-shards.md.
+never be lowered. See docs/operating/add-shards.md. For a backup in a directory named switch, write ./switch.
+
+The result keeps the backup's feature level. The time since the backup does not count toward retention.
 
 The result skips over a thousand leader epochs, and more the older the backup is, because running Kafka
 clients ignore a leader whose epoch is not above those they have seen. If that is not enough, pass the
@@ -71,6 +73,7 @@ partitions, bytes, free_bytes.`,
 		}
 		return runRestore(ctx, inv, args[0], &o)
 	})
+	c.AddCommand(restoreSwitch(inv))
 	return c
 }
 
@@ -87,5 +90,5 @@ func (o *restoreOptions) validate() error {
 	case size != 0 && (size < 2<<20 || size > 1<<30 || size%4096 != 0):
 		return exit.Usagef("--journal-file-bytes is %d: use 2MiB to 1GiB, in multiples of 4KiB", size)
 	}
-	return nil
+	return refuseURL(o.dataDir)
 }

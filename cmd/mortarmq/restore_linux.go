@@ -6,7 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -44,10 +44,8 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 		return exit.Usagef("--above-epoch is %d: use the old brokers' mortarmq_leader_epoch, at most %d",
 			o.aboveEpoch, restore.MaxAboveEpoch)
 	}
-	b, err := backup.Open(from)
-	if errors.Is(err, backup.ErrNotBackup) || errors.Is(err, fs.ErrNotExist) {
-		return exit.Usagef("%w", err)
-	} else if err != nil {
+	b, err := openBackup(from)
+	if err != nil {
 		return err
 	}
 	defer b.Close()
@@ -87,6 +85,17 @@ func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o 
 		ClusterID: hex.EncodeToString(result.ClusterID[:]), BackupTime: b.Created.UTC().Format(time.RFC3339),
 		Final: b.Final, CopiedBytes: result.Copied, KeptBytes: result.Kept,
 	})
+}
+
+func runSwitch(inv *invocation.Invocation, b *backup.Backup, dataDir string, dryRun bool) error {
+	if dryRun {
+		return restore.CheckSwitch(b, dataDir)
+	}
+	if err := restore.Switch(b, dataDir); err != nil {
+		return err
+	}
+	inv.Hint("start the broker; its old data is in %s", filepath.Join(dataDir, restore.OldDir))
+	return nil
 }
 
 // warnOfUnusedShardDirectory warns if dir has a shard-N directory, probably a mount point, that no shard will use.

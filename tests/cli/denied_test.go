@@ -26,7 +26,7 @@ var deniedUsers = map[string]string{
 	"billing":   `"consume": ["orders"], "groups": ["billing"]`,
 	"shipping":  `"consume": ["orders"], "groups": ["shipping"]`,
 	"owner":     `"admin": ["orders", "$dlq.billing"]`,
-	"support":   `"consume": ["$dlq.billing"], "groups": []`,
+	"support":   `"consume": ["$dlq.billing", "orders"], "groups": []`,
 	"previewer": `"consume": ["$dlq.billing", "orders"]`,
 }
 
@@ -34,17 +34,18 @@ var deniedUsers = map[string]string{
 var offlineCommands = []string{
 	"auth check", "backup verify", "cluster await-stop", "cluster dev", "cluster init", "context add",
 	"context import", "context list", "context remove", "context use", "doctor", "dump", "hash-password", "hash-token",
-	"import kafka acls", "restore", "users add", "users remove", "version",
+	"import kafka acls", "restore", "restore switch", "users add", "users remove", "version",
 }
 
 // A denial is a command line and the users who lack its grant. In args, DIR is an empty directory, HANDLE a pending
-// transaction, SIDES the flags of an import, SWITCH the file of a finished one, KAFKA the Kafka listener, and TOPICS a
-// file that declares more partitions for orders.
+// transaction, SIDES the flags of an import, SWITCH the file of a finished one, KAFKA the Kafka listener, BACKUP a
+// backup, and TOPICS a file that declares more partitions for orders.
 type denial struct{ command, args, users string }
 
 var denials = []denial{
 	{"apply", "TOPICS", "elsewhere shop"},
 	{"backup", "DIR", "owner"},
+	{"backup check-fence", "BACKUP", "owner"},
 	{"backup unfence", "", "owner"},
 	{"bench", "--messages 1", "owner"},
 	{"broker accept-clock", "--yes", "owner"},
@@ -157,12 +158,14 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 	sides, switchFile := importSides(t, d)
 	topics := filepath.Join(t.TempDir(), "topics.json")
 	harness.Check(t, os.WriteFile(topics, []byte(`{"topics": {"orders": {"partitions": 2}}}`), 0o600))
+	backup := t.TempDir()
+	root("backup " + backup)
 
 	namesAGrant := regexp.MustCompile(`needs (an? .*(grant|pattern)|"\*" in)|that your grants cover`)
 	for _, c := range denials {
 		for user := range strings.FieldsSeq(c.users) {
 			args := strings.NewReplacer("DIR", t.TempDir(), "HANDLE", handle, "SIDES", sides, "SWITCH", switchFile,
-				"KAFKA", d.KafkaAddr, "TOPICS", topics)
+				"KAFKA", d.KafkaAddr, "TOPICS", topics, "BACKUP", backup)
 			line := c.command + " " + args.Replace(c.args)
 			stdout, stderr, code := runAny(t, d, "", append(as(user, line), noDeadline)...)
 			if code != 4 || !namesAGrant.MatchString(stderr) {

@@ -20,11 +20,11 @@ const hostCommands = `
 ssh() { (host=${1#root@}; eval "${2//\/var\//$HOSTS/$host/var/}"); }
 rsync() { local to=${4#root@}; to=$HOSTS/${to/:/}; rm -rf "$to" && mkdir -p "$to" && cp -a "$3". "$to"; }
 chown() { :; }
-runuser() { shift 3; "$@" --journal-file-bytes 4MiB; }
+runuser() { shift 3; [ "$3" = switch ] || set -- "$@" --journal-file-bytes 4MiB; "$@"; }
 systemctl() { echo "$1 ${host//[^0-9]/}" >&3; read -r <&4; }
 `
 
-// shardsGuide runs the commands of docs/operating/add-shards.md on a cluster.
+// shardsGuide runs the commands of a guide that restores a backup on the hosts of a cluster.
 type shardsGuide struct {
 	*site.Fixture
 	t     *testing.T
@@ -32,33 +32,44 @@ type shardsGuide struct {
 	// functions are those that step 1 defines, and steps has the commands of each step.
 	functions string
 	steps     []string
-	// launch starts a node, and path is searched for programs first.
+	// launch starts a node.
 	launch func(id int)
-	path   string
 }
 
-// startOnGuideHosts starts a cluster with two shards whose data is where the guide expects it.
-func startOnGuideHosts(t *testing.T) *shardsGuide {
+// prepareGuideHosts returns a stopped cluster with two shards whose data is where the guides expect it.
+func prepareGuideHosts(t *testing.T) *shardsGuide {
 	f := site.Prepare(t, site.Options{Nodes: harness.ClusterSize, Kafka: true, Config: site.Config{"shards": 2}})
-	g := &shardsGuide{Fixture: f, t: t, hosts: f.Site.Dir, path: t.TempDir(), launch: func(id int) { f.Launch(id) }}
+	g := &shardsGuide{Fixture: f, t: t, hosts: f.Site.Dir, launch: func(id int) { f.Launch(id) }}
 	for _, n := range f.Nodes {
 		n.DataDir = filepath.Join(g.hosts, fmt.Sprintf("mq%d.example/var/lib/mortarmq", n.ID))
 	}
-	f.Start().AwaitFeatures()
-	for _, n := range f.Nodes {
-		delete(n.Config, "shards")
-	}
-	text, err := os.ReadFile(filepath.Join(root, "docs/operating/add-shards.md"))
-	check(t, err)
+	return g
+}
+
+// readSteps takes the three blocks of commands from a page, beginning at a heading.
+func (g *shardsGuide) readSteps(page, heading string) {
+	text, err := os.ReadFile(filepath.Join(root, "docs/operating", page))
+	check(g.t, err)
+	_, section, _ := strings.Cut(string(text), heading)
 	local := strings.NewReplacer("/backup/", g.hosts+"/backup-", "status --wait", "status --wait --timeout 3m")
-	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		g.steps = append(g.steps, local.Replace(m[1]))
 	}
-	functions, commands, found := strings.Cut(g.steps[0], "\n}\n")
-	if !found || len(g.steps) != 3 {
-		t.Fatal("the guide has changed; update this test")
+	if len(g.steps) != 3 {
+		g.t.Fatalf("%s has changed; update this test", page)
 	}
-	g.functions, g.steps[0] = functions+"\n}\n", commands
+	end := strings.LastIndex(g.steps[0], "}\n") + len("}\n")
+	g.functions, g.steps[0] = g.steps[0][:end], g.steps[0][end:]
+}
+
+// startOnGuideHosts starts a cluster for docs/operating/add-shards.md.
+func startOnGuideHosts(t *testing.T) *shardsGuide {
+	g := prepareGuideHosts(t)
+	g.Start().AwaitFeatures()
+	for _, n := range g.Nodes {
+		delete(n.Config, "shards")
+	}
+	g.readSteps("add-shards.md", "# Add shards")
 	return g
 }
 
@@ -75,7 +86,7 @@ func (g *shardsGuide) try(commands string) error {
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = &out, &out, []*os.File{requester, confirmations}
 	cmd.Env = append(site.Environ(), "HOSTS="+g.hosts, "HOME="+g.hosts, "XDG_CONFIG_HOME="+g.hosts,
 		"MORTAR_SERVER="+g.Addrs(), "MORTAR_ADMIN="+g.AdminAddrs(),
-		"PATH="+g.path+":"+filepath.Dir(site.Program(g.t, "mortarmq"))+":"+os.Getenv("PATH"))
+		"PATH="+filepath.Dir(site.Program(g.t, "mortarmq"))+":"+os.Getenv("PATH"))
 	check(g.t, cmd.Start())
 	requester.Close()
 	confirmations.Close()
@@ -117,36 +128,22 @@ func (g *shardsGuide) wantRefusal(when, commands string) {
 	}
 }
 
-// interruptedMove is an mv that moves one file of several, and then fails.
-const interruptedMove = `#!/bin/sh
-[ $# -le 3 ] && exec /bin/mv "$@"
-/bin/mv "$1" "$2" "$3"
-exit 1
-`
-
 func TestAddShardsGuide_SwitchesOnlyToAFinalCopyAndCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	g := startOnGuideHosts(t)
 	prepare, copyFinally, switchOver := g.steps[0], g.steps[1], g.steps[2]
 	check(t, g.try("mortarmq topics create orders --partitions 1\nmortarmq pub orders first\n"+prepare+"restore_all"))
 	g.wantRefusal("without a final backup", switchOver)
-	check(t, g.try(copyFinally+"on_all 'rm -f .final' && mortarmq backup unfence\nmortarmq pub orders second"))
+	check(t, g.try(copyFinally+"mortarmq backup unfence\nmortarmq pub orders second"))
 	g.wantRefusal("after the move was called off", switchOver)
+	check(t, g.try("mortarmq backup $HOSTS/backup-split --final"))
+	g.wantRefusal("with the copy of an earlier fence", switchOver)
 
-	check(t, g.try(copyFinally))
-	check(t, os.WriteFile(filepath.Join(g.path, "mv"), []byte(interruptedMove), 0o700))
-	const maxAttempts = 200
-	attempts := 1
-	for err := g.try(switchOver); err != nil; err = g.try(switchOver) {
-		if attempts++; attempts > maxAttempts {
-			t.Fatal(err)
-		}
-	}
-	if attempts < 2*len(g.Nodes) {
-		t.Errorf("the switch was interrupted only %d times", attempts-1)
-	}
-	g.wantRefusal("after the switch", switchOver)
+	// The first attempt ends when one host has switched.
+	check(t, g.try(copyFinally+"switch_all --dry-run\non_all 'systemctl stop mortarmq'\nhosts=(mq0.example)\nswitch_all"))
+	check(t, g.try(switchOver))
+	check(t, g.try("mortarmq pub orders third\n"+switchOver))
 	g.wantRefusal("while the old data is there", "restore_all")
 	g.wantFourShards()
-	check(t, g.try(`test "$(mortarmq sub orders --group check --exit-empty | xargs)" = "first second"`))
+	check(t, g.try(`test "$(mortarmq sub orders --group check --exit-empty | xargs)" = "first second third"`))
 }

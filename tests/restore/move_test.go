@@ -116,6 +116,7 @@ func TestMove_FromOneNodeToThreeAndBack(t *testing.T) {
 		t.Fatalf("got the cluster ids %v, want one", ids)
 	}
 	run(t, 0, "dump", "--check", three.Nodes[0].DataDir)
+	one.cli("backup check-fence %s", backup)
 	three.start(0, 1, 2)
 	producer.awaitProgress() // it has left the fenced broker by itself
 	one.Stop(0)

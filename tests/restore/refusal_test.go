@@ -249,3 +249,25 @@ func TestRestoredNodes_RefuseOtherIncrementsAndTheirSource(t *testing.T) {
 	c.Node(0).Kill()
 	c.wantValues("a", "first", "second", "third")
 }
+
+func TestBackupAndRestore_RefuseAURL(t *testing.T) {
+	s, backup := smallBackup(t)
+	cwd := t.TempDir()
+	t.Chdir(cwd)
+	for _, url := range []string{"s3://bucket/prod", "gs:/bucket", "s3:https://s3.example/prod", "file:///backup"} {
+		for _, args := range [][]string{
+			{"backup", url, "--final"}, {"backup", "verify", url}, {"backup", "check-fence", url},
+			restoreArgs(url, "data"), restoreArgs(backup, url),
+			{"restore", "switch", url, "--data-dir", "data"}, {"restore", "switch", backup, "--data-dir", url},
+		} {
+			_, stderr := run(t, 2, append(args, "--server", s.Addrs())...)
+			wantText(t, stderr, url, "is a URL")
+		}
+	}
+	if left, err := os.ReadDir(cwd); err != nil || len(left) > 0 {
+		t.Errorf("the refused commands have left %v, %v", left, err)
+	}
+	s.cli("pub a unfenced")
+	s.cli("backup daily-03:00")
+	s.cli("backup verify daily-03:00")
+}

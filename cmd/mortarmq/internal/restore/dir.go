@@ -19,8 +19,9 @@ const (
 	lostFound = "lost+found"
 )
 
-// lockDir creates dir if needed and keeps brokers and other restores out of it until the file is closed.
-func lockDir(dir string) (*os.File, error) {
+// lockDir creates dir if needed and keeps brokers and other restores out of it until the file is closed. advice
+// says what to do if one is there.
+func lockDir(dir, advice string) (*os.File, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
@@ -39,7 +40,7 @@ func lockDir(dir string) (*os.File, error) {
 	}
 	_ = f.Close()
 	if errors.Is(err, unix.EWOULDBLOCK) {
-		return nil, fmt.Errorf("%q is in use by a broker or another restore: use an empty directory", dir)
+		return nil, fmt.Errorf("%q is in use by a broker or another restore: %s", dir, advice)
 	}
 	return nil, fmt.Errorf("locking %q: %w", f.Name(), err)
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+const useEmptyDir = "restore never overwrites data, so use an empty directory"
+
 // receipt records what a restore has written, so that a later one can recognize the directory and keep its segments.
 type receipt struct {
 	// Source and Created are those of the backup. Shards is the directory's count.
@@ -49,6 +51,18 @@ func receiptPath(dir engine.RestoreDir) string {
 	return filepath.Join(string(dir), engine.RestoreReceipt)
 }
 
+// loadReceipt reads the receipt of dir. If there is none, the error matches fs.ErrNotExist.
+func loadReceipt(dir engine.RestoreDir) (r receipt, err error) {
+	text, err := os.ReadFile(receiptPath(dir))
+	if err != nil {
+		return r, err
+	}
+	if err := json.Unmarshal(text, &r); err != nil {
+		return r, fmt.Errorf("%q is damaged (%w): %s", receiptPath(dir), err, useEmptyDir)
+	}
+	return r, nil
+}
+
 // save replaces the receipt atomically and durably.
 func (r *receipt) save(dir engine.RestoreDir) error {
 	path := receiptPath(dir)
@@ -61,23 +75,21 @@ func inspect(dir engine.RestoreDir, b *backup.Backup, shards engine.ShardCount) 
 	if _, err := os.Stat(string(dir)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	const advice = "restore never overwrites data, so use an empty directory"
-	text, err := os.ReadFile(receiptPath(dir))
+	if dir.Switching() {
+		return nil, fmt.Errorf("a switch of %q was interrupted: run \"mortarmq restore switch\" again", dir)
+	}
+	earlier, err := loadReceipt(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && dir.Incomplete():
 		// A run that stopped before its first receipt has written nothing else.
-		return nil, requireEmpty(string(dir), advice, "layout.json", engine.RestoreReceipt+".tmp")
+		return nil, requireEmpty(string(dir), useEmptyDir, "layout.json", engine.RestoreReceipt+".tmp")
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, requireEmpty(string(dir), advice)
+		return nil, requireEmpty(string(dir), useEmptyDir)
 	case err != nil:
 		return nil, err
 	}
-	var earlier receipt
-	if err := json.Unmarshal(text, &earlier); err != nil {
-		return nil, fmt.Errorf("%q is damaged (%w): %s", receiptPath(dir), err, advice)
-	}
 	if earlier.Source != b.ClusterID || earlier.Shards%len(b.Shards) != 0 {
-		return nil, fmt.Errorf("%q holds a restore of another broker or cluster: %s", dir, advice)
+		return nil, fmt.Errorf("%q holds a restore of another broker or cluster: %s", dir, useEmptyDir)
 	}
 	if earlier.Shards != int(shards) {
 		return nil, fmt.Errorf("%q holds a restore with a shard count of %d, not %d: "+
@@ -90,9 +102,9 @@ func inspect(dir engine.RestoreDir, b *backup.Backup, shards engine.ShardCount) 
 	case err != nil:
 		return nil, err
 	case fingerprint != earlier.Journal:
-		return nil, fmt.Errorf("a broker has run in %q since it was restored: %s", dir, advice)
+		return nil, fmt.Errorf("a broker has run in %q since it was restored: %s", dir, useEmptyDir)
 	case b.Created.Before(earlier.Created):
-		return nil, fmt.Errorf("%q was restored from a newer backup, taken at %s: %s", dir, earlier.Created.Format(time.RFC3339), advice)
+		return nil, fmt.Errorf("%q was restored from a newer backup, taken at %s: %s", dir, earlier.Created.Format(time.RFC3339), useEmptyDir)
 	}
 	return earlier.Segments, nil
 }

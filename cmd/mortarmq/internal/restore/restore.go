@@ -83,7 +83,7 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 			return Result{}, err
 		}
 	}
-	lock, err := lockDir(o.DataDir)
+	lock, err := lockDir(o.DataDir, "use an empty directory")
 	if err != nil {
 		return Result{}, err
 	}

@@ -1,0 +1,53 @@
+package engine
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// LayoutFile is the file that BeginSwitch overwrites. Replacing or removing it ends the switch.
+const LayoutFile = layoutFileName
+
+// switchInProgressLayout is the content of layout.json while a directory's data is being replaced with a restored copy.
+// Every release refuses it, as it does restoreInProgressLayout.
+var switchInProgressLayout = dataDirLayout{Switching: true}
+
+// BeginSwitch durably marks the directory, so that no broker opens it while it has parts of the old and the new data.
+func (d RestoreDir) BeginSwitch() error { return writeLayout(string(d), switchInProgressLayout) }
+
+// Switching reports whether the directory has the mark of BeginSwitch.
+func (d RestoreDir) Switching() bool { return d.hasMarker(switchInProgressLayout) }
+
+// Identity returns the cluster id and the number of shards of the standalone broker or the node that the directory
+// belongs to. If it belongs to none, the error matches fs.ErrNotExist.
+func (d RestoreDir) Identity() (cluster replica.ClusterID, shards int, err error) {
+	path := filepath.Join(string(d), layoutFileName)
+	switch text, err := os.ReadFile(path); {
+	case err == nil:
+		var l dataDirLayout
+		if err := json.Unmarshal(text, &l); err != nil {
+			return cluster, 0, fmt.Errorf("%s is damaged: %w", path, err)
+		}
+		return l.clusterID(), l.Journals, nil
+	case !errors.Is(err, fs.ErrNotExist):
+		return cluster, 0, err
+	}
+	path = filepath.Join(string(d), wal.ReplicaStateName)
+	err = wal.Inspect(path, func(f wal.Finding) error {
+		if slot, ok := f.(*wal.ReplicaFound); ok && slot.State.Logs > 0 {
+			cluster, shards = slot.State.Cluster, int(slot.State.Logs)
+		}
+		return nil
+	})
+	if err == nil && shards == 0 {
+		err = fmt.Errorf("%s names no cluster", path)
+	}
+	return cluster, shards, err
+}
