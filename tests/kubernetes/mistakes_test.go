@@ -21,6 +21,9 @@ func TestSoakChart_MistakesStopNoBrokerAndServeNoOldData(t *testing.T) {
 		t.Error("a refused upgrade has replaced the pod")
 	}
 
+	r.finalBackup("called-off")
+	r.mortarmq("backup", "unfence")
+	r.refuse("restore.from=first,"+restored, "does not have this backup's fence")
 	r.finalBackup("final")
 	r.upgrade("restore.from=first," + restored)
 	r.upgrade("restore.from=")
