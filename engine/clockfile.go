@@ -103,30 +103,31 @@ func (f *clockFile) save(r *wallclock.Record) {
 	f.saveFailing = err != nil
 }
 
+// timeOfRestoredBackup returns the clock record of the backup that the data was restored from, or nil. It is used if
+// there is no usable clock file, as at the first start.
+func (o *Options) timeOfRestoredBackup() *wallclock.Record {
+	var receipt struct {
+		Created time.Time                `json:"backup_created"`
+		Steps   []wallclock.RecordedStep `json:"clock_steps"`
+	}
+	b, _ := os.ReadFile(filepath.Join(o.DataDir, RestoreReceipt)) // missing unless the data was restored
+	if json.Unmarshal(b, &receipt) != nil || o.checkRestoreComplete() != nil {
+		return nil
+	}
+	return &wallclock.Record{Time: time.Duration(receipt.Created.UnixNano()), Steps: receipt.Steps, Restored: true}
+}
+
 // estimateLastWriteTime returns a clock record whose time is when the data was last written. It is used if there is no
-// usable clock file, as after an upgrade, a restore or damage. It returns nil for a new directory.
+// usable clock file, as after an upgrade or damage. It returns nil for a new directory.
 func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
-	var steps []wallclock.RecordedStep
 	for _, path := range o.globDataFiles("journal/*/*") {
 		if info, err := os.Stat(path); err == nil && info.ModTime().After(last) {
 			last = info.ModTime()
 		}
 	}
-	// A restore writes the layout file last. If no journal file is newer, no broker has written since, so the data
-	// dates from when the backup was created.
-	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFileName)); err == nil && !last.After(layout.ModTime()) {
-		var receipt struct {
-			Created time.Time                `json:"backup_created"`
-			Steps   []wallclock.RecordedStep `json:"clock_steps"`
-		}
-		b, _ := os.ReadFile(filepath.Join(o.DataDir, RestoreReceipt)) // missing unless the data was restored
-		if json.Unmarshal(b, &receipt) == nil {
-			last, steps = receipt.Created, receipt.Steps
-		}
-	}
 	if last.IsZero() {
 		return nil
 	}
-	return &wallclock.Record{Time: time.Duration(last.UnixNano()), Steps: steps, Estimated: true}
+	return &wallclock.Record{Time: time.Duration(last.UnixNano()), Estimated: true}
 }

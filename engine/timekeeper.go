@@ -110,7 +110,11 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 	}
 	last := k.store.load()
 	if last == nil && o.Clock == nil { // file times are meaningless for an injected clock
-		last = o.estimateLastWriteTime()
+		if last = o.timeOfRestoredBackup(); last != nil {
+			k.store.save(last) // a node removes its receipt, possibly before it first saves its own time
+		} else {
+			last = o.estimateLastWriteTime()
+		}
 	}
 	if last != nil {
 		for _, s := range last.Steps {
@@ -223,7 +227,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 		return st // do not warn yet: the peers may still correct the time, or confirm how long this node was down
 	}
 	if step := st.Stepped - k.loggedClockJumpTotal; step > 0 {
-		k.log.Warn("the time has advanced by a long stop or a clock step; "+
+		k.log.Warn("the time has advanced by a long stop, a restore or a clock step; "+
 			"that does not count toward the age of data for one retention period",
 			logevent.ClockStepped.Attr(), "by", step.Round(time.Second))
 	}

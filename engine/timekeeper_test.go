@@ -242,9 +242,7 @@ func TestEngine_WithoutAStoredTimeALongStopDoesNotAgeData(t *testing.T) {
 		},
 		"restore": func(o *Options) error {
 			receipt := fmt.Appendf(nil, `{"backup_created":%q}`, then.Format(time.RFC3339))
-			later := time.Now().Add(time.Second)
-			return errors.Join(os.WriteFile(filepath.Join(o.DataDir, RestoreReceipt), receipt, 0o600),
-				os.Chtimes(filepath.Join(o.DataDir, layoutFileName), later, later))
+			return os.WriteFile(filepath.Join(o.DataDir, RestoreReceipt), receipt, 0o600)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

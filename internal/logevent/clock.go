@@ -8,7 +8,7 @@ var (
 		"No two connected nodes agree on the time, so removal by age is paused. Correct the clocks, or start the third node.")
 	ClockAgrees  = define("clock.agrees", "A difference between clocks has ended.")
 	ClockStepped = define("clock.stepped",
-		"The broker's time stepped forward, or its host rebooted after a long stop. "+
+		"The broker's time stepped forward, its host rebooted after a long stop, or its data was restored. "+
 			"Data does not age by that step for one retention period. Check the clock; if it is right, do nothing.")
 	ClockFutureTimestamps = define("clock.future_timestamps",
 		"A wrong clock has left a topic with timestamps in the future. Its new messages get them too, "+

@@ -25,8 +25,11 @@ type Record struct {
 	// InUse: messages may have been stamped with Time although it was not confirmed.
 	InUse bool `json:"in_use,omitempty"`
 	// Estimated: no Clock made the record, and Time is when the data was last written, by whatever clock. It shows
-	// only whether there may have been a long stop. After a restore, Steps are those of the backup.
+	// only whether there may have been a long stop.
 	Estimated bool `json:"-"`
+	// Restored: the data comes from a backup, and Time and Steps are those of the backup. The time since then is a step,
+	// however short it is and whoever confirms it.
+	Restored bool `json:"restored,omitempty"`
 	// ConfirmedAt is the monotonic time at which two nodes last agreed on the time.
 	ConfirmedAt *time.Duration `json:"confirmed_at_ns,omitempty"`
 	Steps       []RecordedStep `json:"steps,omitempty"`
@@ -57,9 +60,12 @@ func (c *Clock) Record() *Record {
 // resume continues from a stored state. c.offset is the host's.
 func (c *Clock) resume(now time.Duration, r *Record) {
 	stopped := now + c.offset - r.Time
-	if r.Estimated {
-		c.steps = importSteps(now, r.Steps)
+	if r.Restored {
+		c.steps = importSteps(now, r.Steps).With(now, max(stopped, 0))
 		*c.settled = c.steps
+		return
+	}
+	if r.Estimated {
 		c.countStop(now, stopped)
 		return
 	}

@@ -134,17 +134,18 @@ func TestAccept_TakesAnyStepWithoutAgingData(t *testing.T) {
 	}
 }
 
-func TestRestore_AClusterKeepsTheStepsOfTheBackup(t *testing.T) {
+func TestRestore_AClusterKeepsTheStepsOfTheBackupAndAddsItsAge(t *testing.T) {
 	w := newWorld(t, 3)
 	for _, h := range w.hosts {
 		steps := []RecordedStep{{time.Hour, 30 * day}, {-year, -year}} // the second is invalid
-		h.stored = &Record{Time: epoch + w.now, Steps: steps, Estimated: true}
+		h.stored = &Record{Time: epoch + w.now - time.Minute, Steps: steps, Restored: true}
 		h.start()
 	}
 	w.pass(time.Second)
 	for _, h := range w.hosts {
-		h.wantLag(day, 30*day)
-		h.wantLag(time.Hour, 0)
+		h.wantLag(day, 30*day+time.Minute)
+		h.wantLag(time.Hour, time.Minute)
+		h.wantLag(time.Second, 0)
 	}
 }
 

@@ -91,7 +91,7 @@ type Loop struct {
 }
 
 // turnTime holds the clock readings from the start of the turn. monotonicNow is the monotonic clock, which never stops,
-// and leaseNow is the lease clock (see Clock). It implements txn.Clock.
+// and leaseNow is the lease clock (see Clock).
 type turnTime struct {
 	monotonicNow, leaseNow time.Duration
 	wallMs                 uint64
@@ -99,6 +99,16 @@ type turnTime struct {
 
 func (t *turnTime) Now() time.Duration { return t.leaseNow }
 func (t *turnTime) WallMs() uint64     { return t.wallMs }
+
+// txnClock implements txn.Clock.
+type txnClock struct {
+	*turnTime
+	clock *Clock
+}
+
+func (c txnClock) AgeReferenceMs(limitMs uint64) uint64 {
+	return c.clock.AgeReferenceMs(c.wallMs, limitMs)
+}
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
@@ -181,7 +191,8 @@ func newLoop(s *Service, journal int) *Loop {
 	d.lagSampler, d.ageFinder = newLagSampler(d), newAgeFinder(d)
 	d.timerStore = newTimerStore(d, limits.maxParcelBytes)
 	d.nativeTxnManager = s.nativeTxns.AddJournal(txn.LoopDeps{
-		Ledger: &d.tableWriter, Clock: &d.turnTime, Responder: &d.responder, PauseRequester: &d.pauseRequester,
+		Ledger: &d.tableWriter, Responder: &d.responder, PauseRequester: &d.pauseRequester,
+		Clock: txnClock{&d.turnTime, s.cfg.Clock},
 	})
 	d.fetcher.Store, d.fetcher.ErrorToRefusal = d.diskReads, d.service.cfg.Replica.readRefusal
 	d.searcher.Store = logread.NewStore(s.submitRead, d.Do)

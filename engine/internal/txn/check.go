@@ -56,13 +56,13 @@ func (tx *transaction) scheduleIn(heap *container.Heap[*transaction], due time.D
 func msToDuration[N uint32 | uint64](ms N) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // startTimers sets the state of tx to pending, and schedules its first check and its timeout. For a transaction
-// inherited from an earlier leader, its age by the wall clock counts toward the timeout. Its producers still get time
+// inherited from an earlier leader, its age counts toward the timeout, as for retention. Its producers still get time
 // for one check, because the broker may have been down for longer than the timeout.
 func (t *Manager) startTimers(tx *transaction, inherited bool) {
 	s, now := &tx.checkSchedule, t.Clock.Now()
 	left := msToDuration(s.TimeoutMs)
 	if inherited {
-		age := msToDuration(min(tx.ageMs(t.Clock.WallMs()), uint64(s.TimeoutMs)))
+		age := msToDuration(min(tx.ageMs(t.Clock.AgeReferenceMs(uint64(s.TimeoutMs))), uint64(s.TimeoutMs)))
 		left = max(left-age, min(left, msToDuration(s.CheckAfterMs)+msToDuration(s.CheckIntervalMs)))
 	}
 	tx.state, tx.timeoutAt, tx.mayExtendTimeout = pending, now+left, inherited

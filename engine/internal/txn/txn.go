@@ -57,6 +57,9 @@ type Ledger interface {
 type Clock interface {
 	Now() time.Duration // stops while there is no quorum
 	WallMs() uint64
+	// AgeReferenceMs returns the time against which an age of limitMs is measured. It lags behind WallMs after a
+	// restore or a step of the clock.
+	AgeReferenceMs(limitMs uint64) uint64
 }
 
 // Responder sends frames to clients, and flushes their connections at the end of the loop's turn. It does not keep a
