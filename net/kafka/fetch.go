@@ -372,7 +372,11 @@ func (c *conn) checkPosition(p *partitionFetch) int16 {
 			return api.ErrOffsetOutOfRange
 		}
 		// The client has read past the end of the log. Tell it at once where to truncate.
-		p.result.DivergingEpoch.Epoch, p.result.DivergingEpoch.EndOffset = p.lastFetchedEpoch, int64(r.Extent.End)
+		end, code := truncationPoint(c, r, uint32(p.lastFetchedEpoch))
+		if code != 0 {
+			return code
+		}
+		p.result.DivergingEpoch.Epoch, p.result.DivergingEpoch.EndOffset = p.lastFetchedEpoch, end
 		p.bytesLeft, f.respondNow = 0, true
 	}
 	return 0

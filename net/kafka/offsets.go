@@ -141,9 +141,7 @@ func (c *conn) epochOfMatch(e *partitionExtent, found record.TimeMatch) int32 {
 	return c.EpochOfStoredOffset(e.topic)
 }
 
-// offsetForLeaderEpoch serves OffsetForLeaderEpoch, with which consumers detect truncation. Consumers read only
-// committed records, so every epoch is reported to end at the partition's current end. The exception is an epoch from
-// before a secondary was restored from a backup. It ends where the restored partition ended.
+// offsetForLeaderEpoch serves OffsetForLeaderEpoch, with which consumers detect truncation.
 func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
 	var extents []partitionExtent
 	for _, asked := range req.Topics {
@@ -155,6 +153,8 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 		}
 	}
 	c.measureExtents(extents)
+	ctx, cancel := context.WithTimeout(c.Context, slowOperationTimeout)
+	defer cancel()
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
 	for _, asked := range req.Topics {
 		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}
@@ -163,9 +163,11 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 				Partition: p.Partition, ErrorCode: extents[0].errorCode, LeaderEpoch: -1, EndOffset: -1,
 			}
 			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
-				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].lastSequence)
-				if e := &extents[0]; uint32(p.LeaderEpoch) < c.LeaderEpochBase() {
-					part.EndOffset = api.KafkaClusterMembership(&c.View).Restore.End(e.topic.Route.ID, int(e.partition))
+				var end int64
+				search := epochSearch{ctx: ctx, c: c, extent: &extents[0]}
+				end, part.ErrorCode = search.endOf(uint32(p.LeaderEpoch))
+				if part.ErrorCode == 0 {
+					part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, end
 				}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]

@@ -2,25 +2,18 @@ package kafka
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // move backs the broker up, and restarts it at the same address from the restored data.
 func (b *broker) move(backupFlags ...string) {
 	b.t.Helper()
-	backup := filepath.Join(b.t.TempDir(), "backup")
-	b.cli(append([]string{"backup", backup}, backupFlags...)...)
-	b.Kill()
-	b.Nodes[0].DataDir = filepath.Join(b.t.TempDir(), "data")
-	harness.Run(b.t, site.Program(b.t, "mortarmq"), "restore", backup, "--data-dir", b.Nodes[0].DataDir)
+	b.restore(b.backUp(backupFlags...))
 	b.Start()
 }
 

@@ -32,6 +32,9 @@ type role string
 
 const producerRole, consumerRole, workerRole role = "producer", "consumer", "worker"
 
+// readerRole is a consumer that assigns itself partition 0.
+const readerRole role = "reader"
+
 var allRoles = []role{producerRole, consumerRole, workerRole}
 
 // olderLibrdkafkas compare epochs in their own ways. 2.3 stops at an epoch that falls, and 2.6 also at one that stays

@@ -12,6 +12,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -40,6 +41,7 @@ public final class MovingClients {
             switch (role) {
                 case "producer" -> produce(name, servers, topic);
                 case "consumer" -> consume(servers, topic, group);
+                case "reader" -> read(servers, topic);
                 default -> work(servers, topic, group);
             }
         } catch (InterruptedException | RuntimeException e) {
@@ -67,6 +69,17 @@ public final class MovingClients {
             consumer.subscribe(List.of(topic));
             while (running.contains("consumer")) {
                 consumer.poll(POLL).forEach(record -> System.out.println("consumer " + record.value()));
+            }
+        }
+    }
+
+    private static void read(String servers, String topic) {
+        Map<String, Object> config = Map.of("bootstrap.servers", servers);
+        try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
+            consumer.assign(List.of(new TopicPartition(topic, 0)));
+            consumer.seekToBeginning(consumer.assignment());
+            while (running.contains("reader")) {
+                consumer.poll(POLL).forEach(record -> System.out.println("reader " + record.value()));
             }
         }
     }

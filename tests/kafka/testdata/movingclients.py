@@ -5,6 +5,7 @@ do not run on current versions of Python. The share consumer uses the installed 
 """
 
 import ctypes
+import functools
 import itertools
 import os
 import sys
@@ -89,17 +90,17 @@ def produce(servers: str, topic: str, _: str, stop: threading.Event) -> None:
     call("destroy", producer)
 
 
-def consume(servers: str, topic: str, group: str, stop: threading.Event) -> None:
+def consume(role: str, servers: str, topic: str, group: str, stop: threading.Event) -> None:
     offsets = {"auto.offset.reset": "earliest", "auto.commit.interval.ms": "500"}
     config = configure({"bootstrap.servers": servers, "group.id": group, **offsets})
     consumer = create("new", CONSUMER, config, None, c_size_t(0))
     require("poll_set_consumer", consumer)
     topics = create("topic_partition_list_new", 1)
-    call("topic_partition_list_add", topics, topic.encode(), ANY_PARTITION)
-    require("subscribe", consumer, topics)
+    call("topic_partition_list_add", topics, topic.encode(), 0 if role == "reader" else ANY_PARTITION)
+    require("assign" if role == "reader" else "subscribe", consumer, topics)
     while not stop.is_set():
         if message := call("consumer_poll", consumer, 200, result=POINTER(Message)):
-            report_message("consumer", message.contents)
+            report_message(role, message.contents)
             call("message_destroy", message)
     require("consumer_close", consumer)
     call("destroy", consumer)
@@ -118,7 +119,8 @@ def work(servers: str, topic: str, group: str, stop: threading.Event) -> None:
 
 ROLES: dict[str, Callable[[str, str, str, threading.Event], None]] = {
     "producer": produce,
-    "consumer": consume,
+    "consumer": functools.partial(consume, "consumer"),
+    "reader": functools.partial(consume, "reader"),
     "worker": work,
 }
 
