@@ -253,7 +253,9 @@ func TestInteropImport_MovesShareGroups(t *testing.T) {
 	p.mortar.add("t", "new", 5)
 	p.mortar.setStartOffset("workers", "t", p.mortar.read("t", "new4")[102].Offset)
 	p.target.cli("pub", "t", "later", "--delay", "1h")
-	out := p.expect(0, "revert", flags, `native group "audit"`, "topic t has other offsets", "delayed messages")
+	p.expect(4, "revert", flags, "delayed messages", "--accept-loss")
+	out := p.expect(0, "revert", flags+" --accept-loss", `native group "audit"`, "topic t has other offsets",
+		"delayed messages")
 	wantAbsent(t, out, "workers")
 	p.source.wantStartOffset("workers", "t", 102)
 }

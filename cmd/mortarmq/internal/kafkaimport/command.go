@@ -273,9 +273,9 @@ func revertCommand(inv *invocation.Invocation) *cobra.Command {
 groups there. Stop the applications first. --from is still Kafka, and --to is MortarMQ. Each message gets
 the header mortarmq-offset, from which an interrupted run resumes.
 
-It refuses a topic if others have written to it in Kafka, if Kafka does not accept a message, or if
-messages or tombstones may have expired in MortarMQ. The other topics still go back, so use --dry-run
-first. Afterwards, delete the state directories of Kafka Streams applications.
+It refuses a topic if others have written to it in Kafka, if Kafka does not accept a message, if one is
+not due yet, or if messages or tombstones may have expired in MortarMQ. The other topics still go back, so
+use --dry-run first. Afterwards, delete the state directories of Kafka Streams applications.
 
 Topics that were created after the switch go along only if --topic names them.
 
@@ -285,7 +285,7 @@ another offset in Kafka, or the partition another end).`,
 	}
 	r := new(reverter)
 	c.Flags().BoolVar(&r.acceptLoss, "accept-loss", false,
-		"go back without expired messages and tombstones, and keyless messages of compacted topics")
+		"go back without delays, expired messages and tombstones, and keyless messages of compacted topics")
 	flags := withMove(inv, c, func(ctx context.Context, m *move) error {
 		r.move = m
 		var obstacles []error

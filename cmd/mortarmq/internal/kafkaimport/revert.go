@@ -376,7 +376,9 @@ func (r *reverter) appendTail(ctx context.Context, t *tail) error {
 			return r.loss("%v has messages without a key, which cannot go back to a compacted topic", t.partition)
 		}
 		if isDelayed(m) {
-			r.noteOnce("warning: topic %s has delayed messages, which Kafka delivers at once", t.topic)
+			if err := r.loss("topic %s has delayed messages, which Kafka delivers at once", t.topic); err != nil {
+				return err
+			}
 		}
 		r.messages.Add(1)
 		t.place(m.offset, out.nextOffset())
