@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -28,6 +29,11 @@ const (
 // Unless ConsumerOptions.CreditCount is set, RunBatch raises that window to 16,384 messages; CreditBytes still bounds
 // the memory. During a backlog, ACKs are gathered for up to 20 ms or a quarter of the window.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
+	return k.runBatch(ctx, h, nil)
+}
+
+// runBatch is RunBatch. Unless hold is nil, it gets the batches that would be acknowledged whole.
+func (k *Consumer) runBatch(ctx context.Context, h BatchHandler, hold func(clienthook.HeldBatch)) error {
 	if h == nil {
 		return errors.New("client: RunBatch needs a handler")
 	}
@@ -35,7 +41,7 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	defer k.inbox.activeRunBatchCalls.Add(-1)
 	retries := newRetrySizer()
 	return k.runWorkers(ctx, func(working context.Context) {
-		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, retrySizer: retries}
+		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, hold: hold, retrySizer: retries}
 		for l := k.inbox.nextLane(ctx); l != nil; l = k.inbox.nextLane(ctx) {
 			w.member = l.part.member
 			if l = w.claimBatch(l); l != nil {
@@ -49,15 +55,13 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 type batchWorker struct {
 	runCtx, handlerCtx context.Context // RunBatch's context, and the parent of the handlers' contexts
 	handler            BatchHandler
+	hold               func(clienthook.HeldBatch) // may be nil
 	retrySizer         *retrySizer
 
 	// The current batch. The slices are reused.
-	member          *member
-	claimed         []*Message // each is one message, or stands for a whole stored batch
-	messages        []BatchMessage
-	ackResults      chan error // receives the responses to ACKs; nil unless the handler called Acked
-	awaitedAckCount int        // how many responses ackResults will receive
-	ackSendErr      error      // why an ACK was not sent
+	member   *member
+	claimed  []*Message // each is one message, or stands for a whole stored batch
+	messages []BatchMessage
 }
 
 // claimBatch moves the next messages of l to w.claimed. It returns the lane that it has marked busy, or nil if no
@@ -126,22 +130,25 @@ func (w *batchWorker) handleBatch(l *messageLane) {
 		}
 	}
 	failed, acked := outcome.take()
-	w.ackResults, w.awaitedAckCount, w.ackSendErr = nil, 0, nil
-	if len(acked) > 0 {
-		w.ackResults = make(chan error, len(w.messages))
-	}
+	acks := newBatchAcks(mb, len(w.messages), acked)
 	var rest []*Message
-	if err == nil && len(failed) == 0 {
-		w.ackAll()
-	} else {
-		rest = w.finishIndividually(scope, err, failed)
-	}
-	if len(acked) > 0 {
-		go reportAcks(w.ackResults, w.awaitedAckCount, w.ackSendErr, acked)
+	var held *heldBatch
+	switch {
+	case err != nil || len(failed) > 0:
+		rest = w.finishIndividually(scope, &acks, err, failed)
+		acks.report()
+	case w.hold != nil && len(w.messages) > 0:
+		held = newHeldBatch(acks, w.claimed)
+	default:
+		acks.ackAll(w.claimed)
+		acks.report()
 	}
 	mb.releaseLane(l, rest)
 	clear(w.claimed)
 	clear(w.messages) // an idle worker keeps no buffers alive
+	if held != nil {
+		w.hold(held)
+	}
 }
 
 // decodeClaimed fills w.messages from w.claimed. If a stored batch cannot be decoded, it is left out and its delivery
@@ -178,19 +185,43 @@ func (w *batchWorker) decodeClaimed(outcome *batchOutcome) {
 	w.messages = w.messages[:n]
 }
 
-// ackAll acknowledges the whole batch and releases its buffers.
-func (w *batchWorker) ackAll() {
-	mb := w.member
+// batchAcks sends the ACKs of one batch, and reports their outcome to the channels of Batch.Acked.
+type batchAcks struct {
+	member       *member
+	waiters      []chan error
+	results      chan error // receives the responses to ACKs; nil unless there are waiters
+	awaitedCount int        // how many responses results will receive
+	sendErr      error      // why an ACK was not sent
+}
+
+func newBatchAcks(mb *member, messageCount int, waiters []chan error) batchAcks {
+	a := batchAcks{member: mb, waiters: waiters}
+	if len(waiters) > 0 {
+		a.results = make(chan error, messageCount)
+	}
+	return a
+}
+
+// report notifies the waiters when the broker has responded. No ACK may follow it.
+func (a *batchAcks) report() {
+	if len(a.waiters) > 0 {
+		go reportAcks(a.results, a.awaitedCount, a.sendErr, a.waiters)
+	}
+}
+
+// ackAll acknowledges claimed messages and releases their buffers.
+func (a *batchAcks) ackAll(claimed []*Message) {
+	mb := a.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	list, runs := w.claimed, false
+	list, runs := claimed, false
 	if slices.ContainsFunc(list, func(m *Message) bool { return m.expiredSeqs != nil }) {
 		list = nil
-		for _, m := range w.claimed {
+		for _, m := range claimed {
 			list = mb.splitStoredBatch(list, m)
 		}
 	}
-	w.ack(list)
+	a.ack(list)
 	for _, m := range list {
 		poisonContent(m)
 		if m.storedBatch != nil {
@@ -198,7 +229,7 @@ func (w *batchWorker) ackAll() {
 			m.storedBatch, runs = nil, true
 		}
 	}
-	if runs && mb.sub.connected && w.claimed[0].assignedPartition.hasNoUnfinishedMessages() &&
+	if runs && mb.sub.connected && claimed[0].assignedPartition.hasNoUnfinishedMessages() &&
 		mb.dispatcher.inbox.hasNoReadyLanes() {
 		mb.credit.onIdle()
 	}
@@ -208,8 +239,8 @@ func (w *batchWorker) ackAll() {
 //
 // If the handler waits for the ACKs (Batch.Acked), each would normally get a frame of its own. To send them as ranges
 // instead, ack sends the requests without a response channel, and attaches the channel to them afterward.
-func (w *batchWorker) ack(list []*Message) {
-	mb, waiter := w.member, w.ackResults
+func (a *batchAcks) ack(list []*Message) {
+	mb, waiter := a.member, a.results
 	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
 	if together {
 		mb.acks.sendBuffered() // send the ACKs of other batches first
@@ -218,23 +249,25 @@ func (w *batchWorker) ack(list []*Message) {
 	first := mb.acks.inflight.Len()
 	for _, m := range list {
 		if err := mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}); err != nil {
-			w.ackSendErr = err
+			a.sendErr = err
 		} else {
-			w.awaitedAckCount++
+			a.awaitedCount++
 		}
 	}
 	if together {
 		mb.acks.sendBuffered()
-		w.awaitedAckCount = mb.acks.inflight.Len() - first // merged ACKs have one response
+		a.awaitedCount = mb.acks.inflight.Len() - first // merged ACKs have one response
 		for i := first; i < mb.acks.inflight.Len(); i++ {
-			mb.acks.inflight.At(i).waiter = w.ackResults
+			mb.acks.inflight.At(i).waiter = a.results
 		}
 	}
 }
 
 // finishIndividually finishes a batch in which something has failed, and returns the messages to give back. err is the
 // handler's result, and failed has the errors of single messages.
-func (w *batchWorker) finishIndividually(scope context.Context, err error, failed map[int]error) (rest []*Message) {
+func (w *batchWorker) finishIndividually(
+	scope context.Context, acks *batchAcks, err error, failed map[int]error,
+) (rest []*Message) {
 	mb := w.member
 	var singles []*Message
 	mb.mu.Lock()
@@ -276,7 +309,7 @@ func (w *batchWorker) finishIndividually(scope context.Context, err error, faile
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	w.ack(succeeded)
+	acks.ack(succeeded)
 	for _, m := range succeeded {
 		poisonContent(m)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
@@ -12,7 +13,7 @@ import (
 
 // errJobListsUnsupported is returned without sending a request to a broker that lacks protocol.FeatureJobLists.
 var errJobListsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: "it cannot list delayed or cancelled messages: upgrade every node"})
+	Message: "it cannot list delayed messages: upgrade every node"})
 
 func supportsJobLists(conn *link.Conn) bool {
 	return conn.BrokerInfo.Features.Has(protocol.FeatureJobLists)
@@ -29,18 +30,9 @@ func init() {
 		partitions, err = listJobs(ctx, c.(*Client), topic, m.Partition, &result, frame)
 		return result, partitions, err
 	}
-	clienthook.ListCancelled = func(
-		ctx context.Context, c any, topic string, partition uint16, from uint64,
-	) (result protocol.CancelledResult, err error) {
-		_, err = listJobs(ctx, c.(*Client), topic, partition, &result, func(s *cachedPlacement, local uint16) []byte {
-			m := protocol.Cancelled{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: local, From: from}
-			return m.AppendFrame(nil)
-		})
-		return result, err
-	}
 }
 
-// listJobs sends the frame of a DELAYED or CANCELLED to the leader of a partition, and decodes the response into
+// listJobs sends the frame of a DELAYED to the leader of a partition, and decodes the response into
 // result. It returns the topic's partition count.
 func listJobs(
 	ctx context.Context, c *Client, topic string, partition uint16, result interface{ Decode([]byte) error },
@@ -75,23 +67,13 @@ func listJobs(
 	return partitions, err
 }
 
-// markCancelled sets Cancelled in messages, which the node of l has returned in order from one of its partitions. An
-// older node cannot tell which are cancelled.
-func markCancelled(l *readConn, partition uint16, messages []StoredMessage) error {
-	if !supportsJobLists(l.Conn) {
-		return nil
-	}
+// markCancelled sets Cancelled in messages, which the node of l has returned in order from one of its partitions.
+func markCancelled(l *readConn, partition uint16, messages []StoredMessage) (err error) {
 	var known protocol.CancelledResult
 	for i := range messages {
 		m := &messages[i]
 		if m.Sequence >= known.Next {
-			request := protocol.Cancelled{
-				TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, From: m.Sequence,
-			}
-			payload, err := l.RoundTrip(protocol.OpCancelled, request.AppendFrame(nil))
-			if err == nil {
-				err = known.Decode(payload)
-			}
+			known, err = l.listCancelled(partition, m.Sequence)
 			if err != nil {
 				return err
 			}
@@ -99,4 +81,19 @@ func markCancelled(l *readConn, partition uint16, messages []StoredMessage) erro
 		m.Cancelled = known.Has(m.Sequence)
 	}
 	return nil
+}
+
+// listCancelled lists a partition's cancelled messages from a sequence on. An older node cannot tell, and lists none.
+func (l *readConn) listCancelled(partition uint16, from uint64) (result protocol.CancelledResult, err error) {
+	if !supportsJobLists(l.Conn) {
+		return protocol.CancelledResult{Next: math.MaxUint64}, nil
+	}
+	request := protocol.Cancelled{
+		TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, From: from,
+	}
+	payload, err := l.RoundTrip(protocol.OpCancelled, request.AppendFrame(nil))
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	return result, err
 }

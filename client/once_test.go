@@ -203,12 +203,11 @@ func TestJobLists_AreNotSentToABrokerThatOnlyHoldsIDs(t *testing.T) {
 	b := newOnceBroker(t, nil)
 	c, ctx := dialFake(t, b.fakeBroker), testContext(t)
 	_, _, delayedErr := clienthook.ListDelayed(ctx, c, "jobs", protocol.Delayed{Limit: 1, Group: []byte("workers")})
-	_, cancelledErr := clienthook.ListCancelled(ctx, c, "jobs", 0, 1)
 	results, err := clienthook.PublishUnlessResent(ctx, c, "jobs", []Record{jobWithID("a")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{delayedErr, cancelledErr, results.([]OnceResult)[0].Err} {
+	for _, err := range []error{delayedErr, results.([]OnceResult)[0].Err} {
 		if !errors.Is(err, ErrBrokerTooOld) {
 			t.Error(err)
 		}

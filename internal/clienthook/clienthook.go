@@ -58,7 +58,23 @@ var ListDelayed func(
 	ctx context.Context, client any, topic string, m protocol.Delayed,
 ) (result protocol.DelayedResult, partitions uint16, err error)
 
-// ListCancelled sends a CANCELLED request to the leader, through a *client.Client.
-var ListCancelled func(
-	ctx context.Context, client any, topic string, partition uint16, from uint64,
-) (protocol.CancelledResult, error)
+// NewCancelledLister returns the CancelledLister of a *client.Reader.
+var NewCancelledLister func(reader any) CancelledLister
+
+// CancelledLister lists the cancelled messages in a Reader's partitions. It belongs to the goroutine that calls Next.
+type CancelledLister interface {
+	// List sends a CANCELLED request to a node that serves reads. A broker that is too old for it lists none.
+	List(ctx context.Context, partition uint16, from uint64) (protocol.CancelledResult, error)
+	Close()
+}
+
+// RunHeldBatches is RunBatch of a *client.Consumer with a client.BatchHandler, except that a batch without failures is
+// not acknowledged. The goroutine that ran the handler passes it to hold instead, before it starts another.
+var RunHeldBatches func(ctx context.Context, consumer, handler any, hold func(HeldBatch)) error
+
+// HeldBatch is a batch that awaits its ACKs, for one goroutine at a time. Its leases are renewed meanwhile. Closing the
+// Consumer gives the remaining messages back without using up an attempt.
+type HeldBatch interface {
+	// AckFirst acknowledges those of the batch's first n messages that are not acknowledged yet.
+	AckFirst(n int)
+}

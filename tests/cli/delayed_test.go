@@ -52,13 +52,18 @@ func TestDelayed_JobsAreListedInPagesAndCancelled(t *testing.T) {
 	wantError(t, d, 4, "no such group", "groups", "delayed", "nobody", "--topic", "t")
 }
 
-func TestCancel_ACopyCanLeaveCancelledJobsOut(t *testing.T) {
+func TestCancel_ACopyLeavesCancelledJobsOut(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, "", "--shared")
 	succeed(t, d, "pub t charge-500 --id charge --dedup 1h")
 	succeed(t, d, "cancel t --id charge")
 	succeed(t, d, "pub t charge-50 --id charge --dedup 1h")
-	wantOutput(t, succeed(t, d, "sub t --exit-empty"), "charge-500\ncharge-50\n")
+	succeed(t, d, "pub t charge-5 --id other --dedup 1h")
+	succeed(t, d, "cancel t --id other")
+	for _, flags := range []string{"", "--skip-cancelled", "--last 1", "--partition 0"} {
+		wantOutput(t, succeed(t, d, "sub t --exit-empty "+flags), "charge-50\n")
+	}
+	wantOutput(t, succeed(t, d, "sub t --exit-empty --include-cancelled"), "charge-500\ncharge-50\ncharge-5\n")
 	found := strings.Split(succeed(t, d, "find t --id charge --json"), "\n")
 	if !strings.Contains(found[0], `"cancelled":true`) || strings.Contains(found[1], "cancelled") {
 		t.Errorf("find prints %q", found)
@@ -68,7 +73,7 @@ func TestCancel_ACopyCanLeaveCancelledJobsOut(t *testing.T) {
 	succeed(t, d, "pub t reminder --id reminder --dedup 1h --delay 14d")
 	succeed(t, d, "cancel t --id reminder")
 	succeed(t, d, "topics create copy")
-	run(t, d, 0, succeed(t, d, "sub t --exit-empty --skip-cancelled --json"),
+	run(t, d, 0, succeed(t, d, "sub t --exit-empty --json"),
 		"pub", "copy", "--format", "json", "--dedup", "1h")
 	wantOutput(t, succeed(t, d, "sub copy --exit-empty"), "charge-50\n")
 }

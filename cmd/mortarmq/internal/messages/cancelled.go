@@ -3,10 +3,9 @@ package messages
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -14,38 +13,41 @@ import (
 // cancellationsMaxAge is how old the list may be by which a message counts as not cancelled.
 const cancellationsMaxAge = time.Second
 
-// cancellations tells sub --skip-cancelled which messages of a topic are cancelled.
+// cancellations tells a sub without a group which messages of its topic are cancelled.
 type cancellations struct {
-	list        func(ctx context.Context, partition uint16, from uint64) (protocol.CancelledResult, error)
+	lister      clienthook.CancelledLister
 	byPartition map[uint16]*cancelledRange
+	// expired is set by a timer when the oldest list is too old, which saves reading the clock for each message.
+	expired atomic.Bool
 }
 
 // cancelledRange is the latest list of a partition.
 type cancelledRange struct {
 	protocol.CancelledResult
-	from     uint64
-	listedAt time.Time
+	from uint64
 }
 
-func newCancellations(inv *invocation.Invocation, c *client.Client, topic string) *cancellations {
-	list := func(ctx context.Context, partition uint16, from uint64) (protocol.CancelledResult, error) {
-		ctx, cancel := inv.RequestContext(ctx)
-		defer cancel()
-		return clienthook.ListCancelled(ctx, c, topic, partition, from)
+func newCancellations(lister clienthook.CancelledLister) *cancellations {
+	return &cancellations{lister: lister, byPartition: map[uint16]*cancelledRange{}}
+}
+
+// has reports whether a message is cancelled.
+func (c *cancellations) has(ctx context.Context, partition uint16, sequence uint64) (bool, error) {
+	if c.expired.Load() {
+		c.expired.Store(false)
+		clear(c.byPartition)
 	}
-	return &cancellations{list: list, byPartition: map[uint16]*cancelledRange{}}
-}
-
-// has reports whether m is cancelled.
-func (c *cancellations) has(ctx context.Context, m *client.StoredMessage) (bool, error) {
-	r := c.byPartition[m.Partition]
-	if r == nil || m.Sequence < r.from || m.Sequence >= r.Next || time.Since(r.listedAt) > cancellationsMaxAge {
-		result, err := c.list(ctx, m.Partition, m.Sequence)
+	r := c.byPartition[partition]
+	if r == nil || sequence < r.from || sequence >= r.Next {
+		result, err := c.lister.List(ctx, partition, sequence)
 		if err != nil {
-			return false, fmt.Errorf("--skip-cancelled: %w", err)
+			return false, fmt.Errorf("listing the cancelled messages (--include-cancelled skips that): %w", err)
 		}
-		r = &cancelledRange{result, m.Sequence, time.Now()}
-		c.byPartition[m.Partition] = r
+		if len(c.byPartition) == 0 {
+			time.AfterFunc(cancellationsMaxAge, func() { c.expired.Store(true) })
+		}
+		r = &cancelledRange{result, sequence}
+		c.byPartition[partition] = r
 	}
-	return r.Has(m.Sequence), nil
+	return r.Has(sequence), nil
 }

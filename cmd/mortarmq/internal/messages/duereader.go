@@ -34,7 +34,7 @@ type dueReader struct {
 	beforeWait func() error
 	note       func(format string, args ...any)
 	// isCancelled, if set, leaves messages out. It sees a delayed message twice: when it is read, and when it is due.
-	isCancelled func(context.Context, *client.StoredMessage) (bool, error)
+	isCancelled func(ctx context.Context, partition uint16, sequence uint64) (bool, error)
 
 	withheld container.Heap[*withheldMessage]
 	bytes    int
@@ -97,7 +97,7 @@ func (d *dueReader) skips(ctx context.Context, m *client.StoredMessage) (bool, e
 	if d.isCancelled == nil {
 		return false, nil
 	}
-	return d.isCancelled(ctx, m)
+	return d.isCancelled(ctx, m.Partition, m.Sequence)
 }
 
 var errWaitOver = errors.New("a withheld message is due")

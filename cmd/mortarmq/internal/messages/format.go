@@ -37,6 +37,7 @@ type formatter func(dst []byte, m *received) []byte
 type printer struct {
 	format formatter
 	out    *bufio.Writer
+	offset int64 // how many bytes have been printed
 	// Reused, so that printing does not allocate.
 	message received
 	line    []byte
@@ -49,6 +50,7 @@ func newPrinter(w io.Writer, format formatter) *printer {
 func (p *printer) print(m received) error {
 	p.message = m
 	p.line = p.format(p.line[:0], &p.message)
+	p.offset += int64(len(p.line))
 	_, err := p.out.Write(p.line)
 	return invocation.OutputError(err)
 }

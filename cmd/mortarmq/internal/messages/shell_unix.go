@@ -5,13 +5,9 @@ package messages
 import (
 	"bytes"
 	"context"
-	"io"
-	"os"
 	"os/exec"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const shell = "/bin/sh"
@@ -54,14 +50,3 @@ func shellCommand(ctx context.Context, script string) (cmd *exec.Cmd, release fu
 
 // safeInEnvironment reports whether a variable can hold b. The shell does not parse what a variable expands to as code.
 func safeInEnvironment(b []byte) bool { return bytes.IndexByte(b, 0) < 0 }
-
-// readerGone reports whether w is a pipe whose reader has exited.
-func readerGone(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLOUT}}
-	_, err := unix.Poll(fds, 0)
-	return err == nil && fds[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
-}

@@ -2,7 +2,6 @@ package messages
 
 import (
 	"context"
-	"io"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -10,8 +9,6 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/windows"
-
-	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // shellCommand prepares script to run in its own process group, so that Ctrl-C does not interrupt it. The end of ctx
@@ -37,9 +34,3 @@ var plainKey = regexp.MustCompile(`^[\w.:-]*$`)
 // safeInEnvironment reports whether a variable can hold b. cmd.exe expands variables before it parses a line, so other
 // characters could become code.
 func safeInEnvironment(b []byte) bool { return plainKey.Match(b) }
-
-// readerGone reports whether w is a pipe whose reader has exited.
-func readerGone(w io.Writer) bool {
-	_, err := w.Write(nil)
-	return invocation.BrokenPipe(err)
-}

@@ -13,25 +13,26 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // subOptions are the flags of sub.
 type subOptions struct {
-	topic, group  string
-	count, last   uint64
-	partition     int // -1: all
-	exitEmpty     bool
-	skipCancelled bool
-	broadcast     bool
-	leaderless    bool
-	from          string
-	fromGiven     bool
-	start         client.ResetTarget // from
-	format        string
-	formatGiven   bool
-	exec          execOptions
-	queue         queueOptions
+	topic, group     string
+	count, last      uint64
+	partition        int // -1: all
+	exitEmpty        bool
+	includeCancelled bool
+	broadcast        bool
+	leaderless       bool
+	from             string
+	fromGiven        bool
+	start            client.ResetTarget // from
+	format           string
+	formatGiven      bool
+	exec             execOptions
+	queue            queueOptions
 }
 
 // Messages are written and then acknowledged in batches.
@@ -42,8 +43,8 @@ const (
 	// The credit window holds several batches, so that the broker keeps sending while one is written.
 	subCreditMessages = 8 << 10
 	subCreditBytes    = 16 << 20
-	// subSharedCredit is smaller, because prefetched messages are unavailable to a shared group's other members.
-	subSharedCredit = 64
+	// printCreditMessages is larger, to cover what waits in a pipe or for a flush.
+	printCreditMessages = 1<<16 - 1
 )
 
 // spareAfter is how long a member waits for a partition before the user is told that it is a spare. It exceeds the
@@ -52,16 +53,17 @@ var spareAfter = 8 * time.Second
 
 const subHelp = `Read messages until interrupted, as a member of a consumer group or without one.
 
-Without --group, sub changes nothing on the broker. It holds delayed messages in memory until they are
-due, and pauses when they take 256 MiB. With --exec, or on a broker of the first release, it uses a temporary
-group. If sub is killed, that group (mortarmq.look.*) remains; remove it with 'groups delete'.
+Without --group, sub changes nothing on the broker. Like a group, it leaves out cancelled messages. It holds
+delayed ones in memory until they are due, and pauses when they take 256 MiB. With --exec, or on a broker of
+the first release, it uses a temporary group. If sub is killed, that group (mortarmq.look.*) remains; remove
+it with 'groups delete'.
 
 --last N starts with the N messages that were stored last, over all partitions or in --partition, oldest
 first. They may take 256 MiB. New messages follow, unless you add --exit-empty.
 
-In a group, a message is acknowledged as soon as it is written to standard output. In 'sub | worker',
-messages still in the pipe when the worker dies are already acknowledged and are not redelivered.
-Use --exec for work that must not be lost.
+In a group, a message is acknowledged when the reader of a pipe has read it, or when a file is flushed.
+What the reader leaves in the pipe goes back to the group. A work queue puts one job into a pipe at a
+time, or --batch of them. For jobs use --exec, which acknowledges each when it has succeeded.
 
 --exec runs a command with /bin/sh (cmd.exe on Windows) for each message, with the value on standard
 input. Exit status 0 acknowledges the message. Anything else retries it on the group's schedule until
@@ -83,9 +85,10 @@ To dead-letter the message at once, end it with a line such as "reject: no such 
 A command gets SIGTERM, and SIGKILL 1s later, if it exceeds --exec-timeout or its partition moves to
 another member. Use 'groups update --handover' to make a rebalance wait for long jobs.
 
-On SIGINT or SIGTERM, sub waits for running commands, acknowledges what is finished and exits with 0.
-It exits with 3 or 4 if the broker did not confirm that; the next run may then repeat messages.
-A second signal exits at once and, except on Windows, kills running commands.
+On SIGINT or SIGTERM, sub waits for running commands, or up to --timeout for its pipe to be read. Then it
+acknowledges what is finished and exits with 0. It exits with 3 or 4 if the broker did not confirm that;
+the next run may then repeat messages. A second signal exits at once and, except on Windows, kills
+running commands.
 
 --from sets where a new group starts. An existing group resumes from its position; 'groups reset'
 moves it. Members beyond the number of partitions wait as spares. With --broadcast every member gets
@@ -93,7 +96,7 @@ every message, nothing is retried, and no position is kept for the next run.
 
 --shared asks for a work queue: a missing group is created as one, and a group of another kind is
 refused. A work queue has no spares, and no order unless it is created with --ordered. Each member
-holds one message per --concurrency, or up to 64 without --exec.
+holds one message per --concurrency, or those of --batch.
 
 --format value prints the value and a newline. --format json (or --json) prints one object per line,
 with key_base64 or value_base64 for bytes that are not UTF-8; time is the time of receipt and stored_at
@@ -137,8 +140,10 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		"join or create a broadcast group, in which every member gets every message")
 	f.StringVarP(&o.format, "format", "f", "value", "output format: value, json or a template")
 	f.IntVarP(&o.partition, "partition", "p", -1, "read only this partition; not with --group or --exec")
-	f.BoolVar(&o.skipCancelled, "skip-cancelled", false,
-		"leave out cancelled messages, as a group always does; it needs a leader")
+	f.BoolVar(&o.includeCancelled, "include-cancelled", false,
+		"also print cancelled messages, whose copies would run; not with --group or --exec")
+	f.Bool("skip-cancelled", false, "has no effect, because cancelled messages are left out by default")
+	c.MarkFlagsMutuallyExclusive("include-cancelled", "skip-cancelled")
 	o.exec.add(f)
 	o.queue.add(f)
 	inv.AddReadFrom(c)
@@ -163,10 +168,13 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		default:
 			o.from = "latest"
 		}
+		if o.includeCancelled && (o.group != "" || o.exec.command != "") {
+			return exit.Usagef("--include-cancelled cannot be used with --group or --exec, which never get them")
+		}
 		if err := o.exec.check(f); err != nil {
 			return err
 		}
-		if err := o.queue.check(&o); err != nil {
+		if err := o.queue.check(f, &o); err != nil {
 			return err
 		}
 		return sub(ctx, inv, &o)
@@ -175,8 +183,7 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 }
 
 func consumerOptions(inv *invocation.Invocation, o *subOptions) (client.ConsumerOptions, error) {
-	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes,
-		SharedCreditCount: subSharedCredit, Broadcast: o.broadcast,
+	opts := client.ConsumerOptions{CreditCount: printCreditMessages, CreditBytes: subCreditBytes, Broadcast: o.broadcast,
 		MaxProcessing: math.MaxInt64} // a slow reader, such as a pager, must not cost an attempt
 	opts.ContinueWithoutLeader = o.leaderless
 	if o.exec.command != "" {
@@ -258,6 +265,10 @@ func subAsMember(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 		}
 		defer s.end.stop()
 	}
+	out := outlet.New(inv.Stdout)
+	if o.exec.command == "" {
+		opts.SharedCreditCount = o.queue.credit(out)
+	}
 	s.consumer, err = joinFrom(ctx, inv, c, o, opts, temporary)
 	if err != nil {
 		return err
@@ -270,7 +281,7 @@ func subAsMember(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 	if o.exec.command != "" {
 		err = runWorker(ctx, s)
 	} else {
-		err = newSubscription(s, format).follow(ctx)
+		err = newSubscription(s, out, format).follow(ctx)
 	}
 	bounded, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancelClose()
@@ -335,6 +346,13 @@ func (m *member) ended() <-chan error {
 		return nil
 	}
 	return m.end.done
+}
+
+// noteProgress tells --exit-empty that messages have been finished.
+func (m *member) noteProgress() {
+	if m.end != nil {
+		m.end.wake()
+	}
 }
 
 // tellSpare explains why nothing arrives if other members own all partitions.

@@ -21,6 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
 )
 
 const (
@@ -117,7 +118,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 		}
 	}
 	err := w.runJob(ctx, m)
-	if err != nil && readerGone(w.inv.Stdout) {
+	if err != nil && outlet.ReaderGone(w.inv.Stdout) {
 		err = invocation.OutputError(invocation.ErrReaderGone)
 	}
 	if exit.HasCode(err) { // every later job would fail too, and the topic would end up dead-lettered
@@ -131,9 +132,7 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 	if w.jobs.leave(err == nil) {
 		w.stop(nil)
 	}
-	if w.end != nil {
-		w.end.wake()
-	}
+	w.noteProgress()
 	return err
 }
 

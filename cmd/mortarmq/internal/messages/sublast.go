@@ -106,9 +106,10 @@ type lastSource struct {
 	backlog container.Heap[*agedMessage]
 }
 
-// withLast puts the o.last newest messages in front of r, which must start at the end of the topic.
+// withLast puts the o.last newest messages in front of r, which must start at the end of the topic. Those
+// that are skipped do not count.
 func withLast(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *client.Reader,
-	o *subOptions) (*lastSource, error) {
+	o *subOptions, skips func(context.Context, *client.StoredMessage) (bool, error)) (*lastSource, error) {
 	read := func(want []client.PartitionRange, visit visitor) ([]client.PartitionRange, error) {
 		opening, cancel := inv.RequestContext(ctx)
 		defer cancel()
@@ -122,8 +123,15 @@ func withLast(ctx context.Context, inv *invocation.Invocation, c *client.Client,
 			if errors.Is(err, io.EOF) {
 				return back.Ranges(), nil
 			}
+			skip := false
+			if err == nil {
+				skip, err = skips(ctx, &m)
+			}
 			if err != nil {
 				return nil, inv.BrokerError(err)
+			}
+			if skip {
+				continue
 			}
 			if err := visit(m); err != nil {
 				return nil, err

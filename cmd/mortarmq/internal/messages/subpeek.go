@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -43,12 +44,14 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 		inv.Hint("reading topic %q without a group; press Ctrl-C to stop", o.topic)
 	}
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
-	if o.skipCancelled {
-		due.isCancelled = newCancellations(inv, c, o.topic).has
+	if !o.includeCancelled {
+		lister := clienthook.NewCancelledLister(r)
+		defer lister.Close()
+		due.isCancelled = newCancellations(lister).has
 	}
 	if o.last > 0 {
 		var err error
-		due.source, err = withLast(ctx, inv, c, r, o)
+		due.source, err = withLast(ctx, inv, c, r, o, due.skips)
 		if err != nil && ctx.Err() == nil {
 			return err
 		}

@@ -3,39 +3,81 @@ package messages
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // subscription is a run of sub that prints. Except for count, its state belongs to the one handler.
 type subscription struct {
 	*member
 	out      *printer
+	acks     *acknowledger
 	count    atomic.Uint64
-	stop     context.CancelFunc // ends RunBatch
+	stop     context.CancelFunc // ends the handler's loop
 	writeErr error
 	printed  printedLog
+	ends     []int64 // of the latest batch; see writtenBatch
+	// lockstep is set if a batch is written only when the previous one has been taken.
+	lockstep bool
 }
 
-func newSubscription(m *member, format formatter) *subscription {
-	return &subscription{member: m, out: newPrinter(m.inv.Stdout, format), printed: printedLog{}}
+func newSubscription(m *member, out *outlet.Outlet, format formatter) *subscription {
+	s := &subscription{member: m, out: newPrinter(out, format), printed: printedLog{}}
+	s.acks = newAcknowledger(out, m.noteProgress)
+	// A worker that reads ahead must find no other jobs in its pipe, or they would be lost with it.
+	s.lockstep = out.IsPipe() && m.consumer.Shared()
+	return s
 }
 
-// follow prints and acknowledges messages until there is a reason to stop.
+// follow prints and acknowledges messages until there is a reason to stop, and then waits until the output is taken.
 func (s *subscription) follow(ctx context.Context) error {
+	if s.lockstep && s.o.queue.batch <= 1 {
+		defer s.acks.out.WakeWhenEmpty()()
+	}
+	// The reader can still take what is in the pipe after an interrupt, so giving it back at once would repeat it.
+	waiting, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	defer giveUp()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(s.inv.Timeout, giveUp) })()
 	ctx, s.stop = context.WithCancel(ctx)
 	defer s.stop()
+	acked := make(chan error, 1)
+	go func() { acked <- s.acknowledge(waiting) }()
+	err := s.write(ctx)
+	close(s.acks.queue)
+	ackErr := <-acked
+	return cmp.Or(s.writeErr, ackErr, err)
+}
+
+func (s *subscription) acknowledge(ctx context.Context) error {
+	left, err := s.acks.run(ctx, s.stop)
+	if !errors.Is(err, context.Canceled) {
+		return invocation.OutputError(err)
+	}
+	if left > 0 {
+		s.inv.Note("the reader has not taken %s within %v; the group gets them again",
+			cli.Count(left, "message"), s.inv.Timeout)
+	}
+	return nil
+}
+
+// write prints messages until ctx ends.
+func (s *subscription) write(ctx context.Context) error {
 	done := make(chan error, 1)
-	go func() { done <- s.consumer.RunBatch(ctx, s.handle) }()
+	go func() { done <- clienthook.RunHeldBatches(ctx, s.consumer, client.BatchHandler(s.handle), s.hold) }()
 	spare := time.NewTimer(spareAfter)
 	defer spare.Stop()
 	var endErr error
 	for {
 		select {
 		case err := <-done:
-			return cmp.Or(s.writeErr, endErr, s.inv.BrokerError(err))
+			return cmp.Or(endErr, s.inv.BrokerError(err))
 		case <-spare.C:
 			if s.count.Load() == 0 {
 				s.tellSpare()
@@ -46,38 +88,41 @@ func (s *subscription) follow(ctx context.Context) error {
 	}
 }
 
-// handle writes a batch and flushes the output before the batch is acknowledged. Messages beyond --count, or all of
-// them after a write error, are given back without using up an attempt.
+// handle writes a batch. Messages beyond --count or a write error are never taken from the output, so leaving the group
+// gives them back without using up an attempt.
 func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 	printed, batch, count := s.printed.partition(b.Partition), printedBatch{acked: b.Acked()}, s.count.Load()
 	wanted := s.o.partition < 0 || int(b.Partition) == s.o.partition
-	for i := 0; i < len(b.Messages) && s.writeErr == nil; i++ {
+	s.ends = make([]int64, 0, len(b.Messages))
+	for i := 0; i < len(b.Messages) && s.writeErr == nil && !s.reached(count); i++ {
 		m := &b.Messages[i]
-		if s.reached(count) {
-			m.Fail(context.Canceled)
-			continue
-		}
 		batch.add(m.Sequence)
 		if wanted && printed.add(m.Sequence) {
 			count++
 			s.writeErr = s.out.print(received{borrowed(b.Partition, m), b.Topic, m.Attempt})
 		}
+		s.ends = append(s.ends, s.out.offset)
 	}
 	s.count.Store(count)
 	if s.writeErr == nil {
 		s.writeErr = s.out.flush()
 	}
 	if s.writeErr != nil || s.reached(count) {
-		s.stop() // which makes context.Canceled cost no attempt
-	}
-	if s.writeErr != nil {
-		return context.Canceled
+		s.stop()
 	}
 	printed.unconfirmed.Push(batch)
-	if s.end != nil {
-		s.end.wake()
-	}
 	return nil
+}
+
+// hold passes the batch that handle has written to the acknowledger.
+func (s *subscription) hold(b clienthook.HeldBatch) {
+	if len(s.ends) == 0 {
+		return
+	}
+	s.acks.add(writtenBatch{b, s.ends})
+	if s.lockstep {
+		s.acks.pending.Wait()
+	}
 }
 
 // reached reports whether count messages are all that --count asks for.
