@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/internal/clientkit/cancelled"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -45,9 +45,9 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 	}
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
 	if !o.includeCancelled {
-		lister := clienthook.NewCancelledLister(r)
-		defer lister.Close()
-		due.isCancelled = newCancellations(lister).has
+		set := cancelled.Of(r)
+		defer set.Close()
+		due.isCancelled = set.Has
 	}
 	if o.last > 0 {
 		var err error

@@ -116,13 +116,3 @@ func (b *flushedBuffer) pending() (int64, error) {
 	}
 	return unknown, b.err
 }
-
-// Flush makes what has been written to w durable, if w is a file.
-func Flush(w io.Writer) error {
-	o := New(w)
-	if o.IsPipe() {
-		return nil
-	}
-	_, err := o.Taken()
-	return err
-}
