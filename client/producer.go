@@ -219,7 +219,7 @@ func (p *Producer) prepareMessage(m *Record, out *outgoingMessage, headers *[]by
 	if m.Redriven {
 		out.flags |= protocol.PubFlagRedriven
 	}
-	if m.Delay != 0 || !m.DeliverAt.IsZero() {
+	if m.Delay != 0 || !m.DeliverAt.IsZero() || len(m.Properties.Headers) > 0 {
 		delay, err := m.delayMs()
 		if err != nil {
 			return err

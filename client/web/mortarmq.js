@@ -1,5 +1,30 @@
 // The MortarMQ client. Code generated from src/ by npm run build. DO NOT EDIT.
 
+// src/options.js
+var CONNECT_OPTIONS = ["token", "name", "WebSocket", "reconnect", "retryTimeout"];
+var PUBLISH_OPTIONS = ["key", "murmur2", "partition", "delay", "headers", "tag", "id", "dedup", "time"];
+var SUBSCRIBE_OPTIONS = ["shared", "ordered", "credit", "latest", "lease", "maxProcessing", "rejoin"];
+var CANCEL_OPTIONS = [...PUBLISH_OPTIONS, "sequence", "duplicate"];
+var MEANS_DELAY = /^(deliver|due|schedul|visible|countdown|eta|runat|notbefore)/;
+var simplify = (name) => name.toLowerCase().replace(/[-_]/g, "");
+var letters = (name) => [...new Set(simplify(name))].sort().join("");
+function likelyOption(name, known) {
+  const given = MEANS_DELAY.test(simplify(name)) ? "delay" : simplify(name);
+  return known.find((option) => given.startsWith(simplify(option)) || letters(given) === letters(option)) ?? known.find((option) => simplify(option).startsWith(given));
+}
+function checkOptions(owner, options, known) {
+  if (options === void 0 || options === null) return;
+  if (typeof options !== "object" || options instanceof Date) {
+    throw new TypeError(`the options of ${owner} must be an object: use ${known.join(", ")}`);
+  }
+  for (const name in options) {
+    if (known.includes(name) || Reflect.get(options, name) === void 0) continue;
+    const likely = likelyOption(name, known);
+    const advice = likely ? `did you mean ${likely}?` : `use ${known.join(", ")}`;
+    throw new TypeError(`${owner} has no option ${name}: ${advice}`);
+  }
+}
+
 // src/wire.js
 var Op = {
   CONNECT: 1,
@@ -224,10 +249,8 @@ async function requireQueue(connection, topic, group, { ordered, latest }) {
   }
 }
 function encodeSettings(settings) {
+  checkOptions("a group", settings, ["latest", ...SETTINGS.keys()]);
   const named = Object.entries(settings).filter(([, value]) => value !== void 0).map(([name, value]) => {
-    if (!SETTINGS.has(name)) {
-      throw new TypeError(`a group has no option ${name}: use latest, ${[...SETTINGS.keys()].join(", ")}`);
-    }
     if (typeof value === "number" && !Number.isFinite(value)) {
       throw new RangeError(`the option ${name} is ${value}: use an integer`);
     }
@@ -301,8 +324,21 @@ function listHeaders(headers) {
     return [name, value === null ? null : bytes(`header ${JSON.stringify(name)}`, value, MAX_HEADER_BYTES)];
   });
 }
-function encodeBatch(key, value, { headers = [], tag = "", id = "", time }) {
+var DUE_HEADERS = ["mortarmq-due-ms", "mortarmq-deliver-at-ms"];
+var CLOCK_ALLOWANCE = 5e3;
+function checkDueHeaders(headers) {
+  for (const [name, value] of headers) {
+    if (!value || !DUE_HEADERS.includes(name)) continue;
+    const given = Number(decoder.decode(value));
+    const isSeconds = given >= 1e9 && given < 1e10;
+    if ((isSeconds ? given * 1e3 : given) > Date.now() + CLOCK_ALLOWANCE) {
+      throw new RangeError(`the header ${name} is in the future, but delays only Kafka's records: use the delay option`);
+    }
+  }
+}
+function encodeBatch(key, value, { headers = [], tag = "", id = "", time, delay }) {
   const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, MAX_ID)];
+  if (!delay) checkDueHeaders(list);
   if (id) list.unshift([ID_HEADER, idBytes]);
   if (tag) list.unshift([TAG_HEADER, tagBytes]);
   if (list.length === 0 && time === void 0 && value) return void 0;
@@ -529,6 +565,7 @@ async function cancel(connection, name, target) {
   if (sequence === void 0 ? id === "" : partition === void 0) {
     throw new TypeError("name the message to cancel: give { id }, { id, key } or { partition, sequence }");
   }
+  checkOptions("cancel", target, CANCEL_OPTIONS);
   const at = sequence === void 0 ? 0 : checkSequence(sequence);
   const m = {
     id: text("id", id, MAX_ID),
@@ -558,7 +595,9 @@ async function cancel(connection, name, target) {
     return cancelled;
   });
 }
-async function running(connection, name, group, { limit = 100, from = { partition: 0, sequence: 1n } } = {}) {
+async function running(connection, name, group, options = {}) {
+  checkOptions("running", options, ["limit", "from"]);
+  const { limit = 100, from = { partition: 0, sequence: 1n } } = options;
   const g = bytes("group name", group, MAX_KEY);
   if (g.length === 0) throw new RangeError("the group name is empty");
   within("limit", limit, 1, MAX_LISTED);
@@ -991,6 +1030,7 @@ var Outgoing = class {
    * @param {PublishOptions} options
    */
   constructor(value, options = {}) {
+    checkOptions("publish", options, PUBLISH_OPTIONS);
     const { key = "", partition = ANY_PARTITION, delay = 0 } = options;
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);
@@ -1290,6 +1330,7 @@ var Subscription = class _Subscription {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
+    checkOptions("subscribe", options, SUBSCRIBE_OPTIONS);
     const { credit = 64, latest = false, lease, maxProcessing } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     if (options.ordered && !options.shared) {
@@ -1394,6 +1435,7 @@ var Subscription = class _Subscription {
    * @param {CloseOptions} [options]
    */
   async close(options) {
+    checkOptions("close", options, ["timeout"]);
     const timeout = options?.timeout;
     if (timeout !== void 0) within("timeout in ms", timeout, 0, 2 ** 31 - 1);
     this.closing ??= this.drain();
@@ -2700,13 +2742,15 @@ var Session = class {
 };
 
 // src/index.js
-async function connect(urls, {
-  token = "",
-  name,
-  WebSocket: socketClass = globalThis.WebSocket,
-  reconnect = true,
-  retryTimeout = 12e4
-} = {}) {
+async function connect(urls, options = {}) {
+  checkOptions("connect", options, CONNECT_OPTIONS);
+  const {
+    token = "",
+    name,
+    WebSocket: socketClass = globalThis.WebSocket,
+    reconnect = true,
+    retryTimeout = 12e4
+  } = options;
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");
   const Socket = (
     /** @type {typeof WebSocket} */

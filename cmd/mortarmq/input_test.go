@@ -45,7 +45,7 @@ func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
 		{"text", "--text", utf16File("a \r\n\r\n😀"), "=a |=😀|", ""},
 		{"JSON", "--format JSON", utf16File(`{"partition":7,"key":"a\tb","value":"1\n"}` + "\r\n\r\n" + `{"key_base64":"/w==","value":""}`), "a\tb=1\n|\xff=|", ""},
 		{"JSON array", "--format json", "[\n {\"key\": 7,\n  \"value\": {\"a\": 1}},\n {\"value\": 2}\n]\n", `7={"a":1}|=2|`, ""},
-		{"JSON unknown field", "--format json", strings.Repeat(`{"value":"x","kye":"k"}`+"\n", 2), "=x|=x|", `line 1: the unknown field "kye"`},
+		{"JSON cancelled", "--format json", `{"value":"x","cancelled":true}{"value":"y"}`, "=y|", "line 1 is left out"},
 		{"quoted keys", "--key-separator ,", "a,1\n\"b, c\",2\n\"d\",3\n", `a=1|"b= c",2|"d"=3|`, "line 2 has the key"},
 		{"quoted value", "--key-separator ,", "a,\"1,300\"\n", `a="1,300"|`, "quotes are part of the value"},
 		{"spaces", "--key-separator :", "a: 1\nb :2\n", "a= 1|b =2|", "spaces are part"},
@@ -75,7 +75,9 @@ func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 		`{"value":"","headers":7}`: `"headers" is 7`, `{"value":"","headers":[{"a":"b"}]}`: `header 1 has no "name"`,
 		`{"value":"","tag":{}}`: `"tag" is {}`, `{"value":"","value_base64":""}`: "the object has both",
 		`{"value_base64":"!"}`: `"value_base64": illegal`, `{"value":"\udc80"}`: "a string is not valid Unicode",
-		"{\"value\":\"\xe9\"}": "not valid UTF-8",
+		"{\"value\":\"\xe9\"}":      "not valid UTF-8",
+		`{"value":"x","kye":"k"}`:   `the field "kye" is unknown: did you mean "key"?`,
+		`{"value":"x","delayMs":5}`: `the field "delayMs" is unknown: to delay a message, give it "delay_ms"`,
 	} {
 		mortarmq(t, "\n"+line, "pub", "t", "--format", "json").says(t, exit.Usage, "line 2: "+cause)
 	}

@@ -15,10 +15,17 @@ const (
 // KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
 const KeyHeader = "mortarmq-key"
 
-// isReservedName reports whether a header's name begins like those that mean something to the broker.
+const reservedPrefixLen = len("mortarmq-")
+
+// isReservedName reports whether a header's name begins like those that mean something to the broker, in any case and
+// with a hyphen or an underscore.
 func isReservedName(name []byte) bool {
-	const prefix = "mortarmq-"
-	return len(name) >= len(prefix) && string(name[:len(prefix)]) == prefix
+	const (
+		product   = 0x6d6f727461726d71 // "mortarmq"
+		lowerCase = 0x2020202020202020
+	)
+	return len(name) >= reservedPrefixLen && binary.BigEndian.Uint64(name)|lowerCase == product &&
+		(name[8] == '-' || name[8] == '_')
 }
 
 // Headers is a message's encoded header list, beginning with its count. It is empty if the message has no headers.
@@ -115,6 +122,8 @@ func (h Headers) check(form headerForm) (found headerFindings, err error) {
 			found.hasScheduleHeader = true
 		case !utf8.Valid(name):
 			err = invalid("the name of header %d is not UTF-8", i)
+		case found.hasReservedName && IsMisspelledDelay(name):
+			found.hasScheduleHeader = true
 		}
 		if err != nil {
 			return found, err

@@ -1,5 +1,7 @@
 package batch
 
+import "github.com/mortarmq/mortarmq/internal/duetime"
+
 // The headers that say when a message is due. Their values are decimal digits.
 const (
 	// DelayHeader holds a delay in milliseconds. Kafka producers set it, and so does the broker in the dead letter of
@@ -24,6 +26,13 @@ func isDelayRequest(name []byte) bool {
 }
 
 func isScheduleHeader(name []byte) bool { return isDelayRequest(name) || string(name) == DueHeader }
+
+// IsMisspelledDelay reports whether a name looks like that of a header which delays a message, but is none of them.
+func IsMisspelledDelay(name []byte) bool {
+	const maxCompared = 32 // a string of this size needs no allocation
+	return isReservedName(name) && !isScheduleHeader(name) &&
+		duetime.MeansDelay(string(name[reservedPrefixLen:min(len(name), maxCompared)]))
+}
 
 // RequestsDelay reports whether the list has a DelayHeader or a DeliverAtHeader.
 func (h Headers) RequestsDelay() bool {

@@ -167,6 +167,18 @@ func TestDelay_ARefusalNamesTheRecordAndTheHeader(t *testing.T) {
 	refuse("t", "40 days", header(batch.DelayHeader, int64(protocol.MaxDelayMs)+1))
 	refuse("t", "40 days", header(batch.DeliverAtHeader, tooLate))
 	refuse("t", batch.DeliverAtHeader, header(batch.DelayHeader, 1), header(batch.DeliverAtHeader, 1))
+	due := time.Now().Add(time.Hour)
+	for _, name := range []string{batch.DeliverAtHeader, batch.DueHeader} {
+		refuse("t", "Unix seconds", header(name, due.Unix()))
+		refuse("t", "Unix microseconds", header(name, due.UnixMicro()))
+		refuse("t", "Unix nanoseconds", header(name, due.UnixNano()))
+	}
+	for _, name := range []string{"mortarmq-delay", "mortarmq_delay_ms", "MortarMQ-Delay-Ms", "mortarmq-deliver-at"} {
+		refuse("t", "to delay a record", header(name, 1))
+	}
+	refuse("t", "decimal digits", header(batch.DueHeader, "soon"))
+	refuse("t", "remove the header", header(batch.DueHeader, tooLate))
+	refuse("compacted", "remove the header", header(batch.DueHeader, due.UnixMilli()))
 	refuse("compacted", "compacted", header(batch.DelayHeader, 1))
 	refuse("compacted", "compacted", header(batch.DeliverAtHeader, time.Now().UnixMilli()+tenMinutesMs))
 
@@ -179,7 +191,7 @@ func TestDelay_ARefusalNamesTheRecordAndTheHeader(t *testing.T) {
 func TestDelay_ACopyWithAllHeadersKeepsItsDueTime(t *testing.T) {
 	b := startBroker(t, Options{})
 	c := b.dial()
-	for _, topic := range []string{"source", "mirror", "retry", "odd"} {
+	for _, topic := range []string{"source", "mirror", "retry"} {
 		c.create(topic, 1)
 	}
 	c.create("compacted", 1, "cleanup.policy", "compact")
@@ -201,12 +213,10 @@ func TestDelay_ACopyWithAllHeadersKeepsItsDueTime(t *testing.T) {
 		t.Errorf("a copy that asks for a delay of its own has %v", m.Delay)
 	}
 
-	c.store("compacted", encode("none", consumed[:1]))
-	c.store("odd", encode("none", []message{job(header(batch.DueHeader, "soon"))}))
-	for _, topic := range []string{"compacted", "odd"} {
-		if m := b.storedMessages(topic, 1)[0]; m.Delay != 0 {
-			t.Errorf("%s: the delay is %v", topic, m.Delay)
-		}
+	past := job(header(batch.DueHeader, storedAt.UnixMilli()), header("mortarmq-source", 1), header("delay", 1))
+	c.store("compacted", encode("none", []message{past}))
+	if m := b.storedMessages("compacted", 1)[0]; m.Delay != 0 {
+		t.Errorf("a copy that is due already has the delay %v", m.Delay)
 	}
 }
 

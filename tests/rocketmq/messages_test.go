@@ -181,6 +181,10 @@ func TestSend_RefusesAndStoresNothing(t *testing.T) {
 		},
 		pb.Code_ILLEGAL_DELIVERY_TIME: {
 			one(at(41 * 24 * time.Hour)), one(func(s *sys) { s.DeliveryTimestamp = &timestamppb.Timestamp{Nanos: -1} }),
+			one(func(s *sys) { s.DeliveryTimestamp = timestamppb.New(time.UnixMilli(time.Now().Unix())) }),
+			one(func(s *sys) { s.DeliveryTimestamp = timestamppb.New(time.UnixMilli(time.Now().UnixMicro())) }),
+			one(func(s *sys) { s.MessageType = pb.MessageType_DELAY }),
+			withProperty("mortarmq-due-ms", "9000000000000"), withProperty("mortarmq-deliver-at-ms", "9000000000"),
 		},
 		pb.Code_MESSAGE_PROPERTY_CONFLICT_WITH_TYPE: {one(inGroup("k"), at(time.Second))},
 		pb.Code_TOPIC_NOT_FOUND: {

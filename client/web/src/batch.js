@@ -87,14 +87,36 @@ function listHeaders(headers) {
   });
 }
 
+/** The headers in which a Kafka record has its due time. */
+const DUE_HEADERS = ["mortarmq-due-ms", "mortarmq-deliver-at-ms"];
+/** How many milliseconds this host's clock may lag the broker's. */
+const CLOCK_ALLOWANCE = 5000;
+
+/**
+ * Refuses headers which say that a message without a delay is not due yet. A time in the past is accepted, so a worker
+ * can pass on the headers of a message that it has received.
+ * @param {[string, Uint8Array | null][]} headers
+ */
+function checkDueHeaders(headers) {
+  for (const [name, value] of headers) {
+    if (!value || !DUE_HEADERS.includes(name)) continue;
+    const given = Number(decoder.decode(value));
+    const isSeconds = given >= 1e9 && given < 1e10;
+    if ((isSeconds ? given * 1000 : given) > Date.now() + CLOCK_ALLOWANCE) {
+      throw new RangeError(`the header ${name} is in the future, but delays only Kafka's records: use the delay option`);
+    }
+  }
+}
+
 /**
  * Encodes a batch of one. It returns undefined if the message has no properties, so that any broker can take it.
  * @param {Uint8Array | null} key
  * @param {Uint8Array | null} value
  * @param {PublishOptions} options
  */
-export function encodeBatch(key, value, { headers = [], tag = "", id = "", time }) {
+export function encodeBatch(key, value, { headers = [], tag = "", id = "", time, delay }) {
   const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, MAX_ID)];
+  if (!delay) checkDueHeaders(list);
   if (id) list.unshift([ID_HEADER, idBytes]);
   if (tag) list.unshift([TAG_HEADER, tagBytes]);
   if (list.length === 0 && time === undefined && value) return undefined;

@@ -1,5 +1,6 @@
 // Creates consumer groups.
 
+import { checkOptions } from "./options.js";
 import {
   BrokerError, Declare, GROUP_MISMATCH, INVALID_SETTINGS_TEXT, LOOKUP, MAX_KEY, Op, bytes, decoder, frame,
 } from "./wire.js";
@@ -51,10 +52,8 @@ export async function requireQueue(connection, topic, group, { ordered, latest }
  * @param {Record<string, unknown>} settings
  */
 function encodeSettings(settings) {
+  checkOptions("a group", settings, ["latest", ...SETTINGS.keys()]);
   const named = Object.entries(settings).filter(([, value]) => value !== undefined).map(([name, value]) => {
-    if (!SETTINGS.has(name)) {
-      throw new TypeError(`a group has no option ${name}: use latest, ${[...SETTINGS.keys()].join(", ")}`);
-    }
     if (typeof value === "number" && !Number.isFinite(value)) { // JSON would make it null, which means the default
       throw new RangeError(`the option ${name} is ${value}: use an integer`);
     }

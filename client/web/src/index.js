@@ -2,6 +2,7 @@
 
 import { Cluster } from "./cluster.js";
 import { encodeName } from "./name.js";
+import { CONNECT_OPTIONS, checkOptions } from "./options.js";
 import { Session } from "./session.js";
 import { Tokens } from "./tokens.js";
 import { bytes, within } from "./wire.js";
@@ -10,9 +11,11 @@ export { Reject, RetryAfter } from "./failure.js";
 export { BrokerError, ConnectionError } from "./wire.js";
 
 /** @type {typeof import("../mortarmq.js").connect} */
-export async function connect(urls, {
-  token = "", name, WebSocket: socketClass = globalThis.WebSocket, reconnect = true, retryTimeout = 120000,
-} = {}) {
+export async function connect(urls, options = {}) {
+  checkOptions("connect", options, CONNECT_OPTIONS);
+  const {
+    token = "", name, WebSocket: socketClass = globalThis.WebSocket, reconnect = true, retryTimeout = 120000,
+  } = options;
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");
   const Socket = /** @type {typeof WebSocket} */ (socketClass);
   const login = {

@@ -2,6 +2,7 @@
 
 import { text } from "./batch.js";
 import { fnv1a, hashKey } from "./hashes.js";
+import { CANCEL_OPTIONS, checkOptions } from "./options.js";
 import {
   ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, MESSAGE_FINISHED, Op, UNKNOWN_INCARNATION,
   UNKNOWN_MESSAGE, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
@@ -87,6 +88,7 @@ export async function cancel(connection, name, target) {
   if (sequence === undefined ? id === "" : partition === undefined) {
     throw new TypeError("name the message to cancel: give { id }, { id, key } or { partition, sequence }");
   }
+  checkOptions("cancel", target, CANCEL_OPTIONS);
   const at = sequence === undefined ? 0 : checkSequence(sequence);
   const m = {
     id: text("id", id, MAX_ID), key: bytes("key", key, MAX_KEY), murmur2: Boolean(target.murmur2),
@@ -121,7 +123,9 @@ export async function cancel(connection, name, target) {
  * @param {RunningOptions} options
  * @returns {Promise<RunningPage>}
  */
-export async function running(connection, name, group, { limit = 100, from = { partition: 0, sequence: 1n } } = {}) {
+export async function running(connection, name, group, options = {}) {
+  checkOptions("running", options, ["limit", "from"]);
+  const { limit = 100, from = { partition: 0, sequence: 1n } } = options;
   const g = bytes("group name", group, MAX_KEY);
   if (g.length === 0) throw new RangeError("the group name is empty");
   within("limit", limit, 1, MAX_LISTED);

@@ -2,6 +2,7 @@
 
 import { encodeBatch } from "./batch.js";
 import { hashKey } from "./hashes.js";
+import { PUBLISH_OPTIONS, checkOptions } from "./options.js";
 import {
   ANY_PARTITION, DELAY, MAX_DEDUP, MAX_DELAY, MAX_ID, MAX_KEY, MAX_ONCE_BYTES, MAX_VALUE, MIN_DEDUP, Op,
   UNKNOWN_INCARNATION, bytes, frame, within,
@@ -17,6 +18,7 @@ export class Outgoing {
    * @param {PublishOptions} options
    */
   constructor(value, options = {}) {
+    checkOptions("publish", options, PUBLISH_OPTIONS);
     const { key = "", partition = ANY_PARTITION, delay = 0 } = options;
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);

@@ -1,5 +1,6 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
+import { SUBSCRIBE_OPTIONS, checkOptions } from "./options.js";
 import { Handlers, insideHandler } from "./handlers.js";
 import { Lease } from "./lease.js";
 import { FIND, sleep, soon, timeoutError } from "./timers.js";
@@ -23,6 +24,7 @@ export class Subscription {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
+    checkOptions("subscribe", options, SUBSCRIBE_OPTIONS);
     const { credit = 64, latest = false, lease, maxProcessing } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     if (options.ordered && !options.shared) {
@@ -140,6 +142,7 @@ export class Subscription {
    * @param {CloseOptions} [options]
    */
   async close(options) {
+    checkOptions("close", options, ["timeout"]);
     const timeout = options?.timeout;
     if (timeout !== undefined) within("timeout in ms", timeout, 0, 2 ** 31 - 1);
     this.closing ??= this.drain();

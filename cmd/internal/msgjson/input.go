@@ -2,10 +2,12 @@ package msgjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -14,6 +16,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -31,23 +35,19 @@ type NewMessage struct {
 	ID          json.RawMessage `json:"id,omitempty"`
 	ProducedAt  json.RawMessage `json:"produced_at,omitempty"`
 	DelayMs     json.RawMessage `json:"delay_ms,omitempty"`
+	DueAt       json.RawMessage `json:"due_at,omitempty"`
 	NullValue   json.RawMessage `json:"null_value,omitempty"`
 	EmptyKey    json.RawMessage `json:"empty_key,omitempty"`
 }
 
-var (
-	inputFields = strings.Fields("key key_base64 value value_base64 headers tag id produced_at delay_ms null_value empty_key")
-	// outputFields describe a stored message or a dead letter where MortarMQ prints one.
-	outputFields = strings.Fields(`topic topic_id partition sequence source_sequence attempt attempts time stored_at published ended
-		producer_id producer_id_str producer_seq redriven reason state replica_group receipt error dead_letter
-		by_operator`)
-)
+// exportMarks are the fields of an exported message that affect how it is published again.
+type exportMarks struct{ Sequence, Reason, Cancelled, Truncated json.RawMessage }
 
 // Message is a decoded NewMessage.
 type Message struct {
 	client.Record
-	// Unknown and Ignored name, in order, the fields that have no effect. Those in Ignored are part of MortarMQ's own output.
-	Unknown, Ignored []string
+	// Ignored names, in order, the fields that have no effect. They are part of MortarMQ's own output.
+	Ignored []string
 }
 
 // skipped is a JSON value that is not looked at.
@@ -57,7 +57,10 @@ func (*skipped) UnmarshalJSON([]byte) error { return nil }
 
 // Decode reads a NewMessage from the text of one JSON object. The result does not refer to text.
 func Decode(text []byte) (m Message, err error) {
-	var in NewMessage
+	var in struct {
+		NewMessage
+		exportMarks
+	}
 	var fields map[string]skipped
 	if err = json.Unmarshal(text, &fields); err == nil {
 		err = json.Unmarshal(text, &in)
@@ -73,23 +76,64 @@ func Decode(text []byte) (m Message, err error) {
 	if name := repeatedField(text); name != "" {
 		return m, fmt.Errorf("has the field %.64q twice: keep one", name)
 	}
-	for name := range fields {
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch {
 		case isOneOf(name, inputFields...):
-		case slices.Contains(outputFields, name):
+		case isOneOf(name, outputFields...):
 			m.Ignored = append(m.Ignored, name)
+		case in.lacksValue():
+			return m, fmt.Errorf("%w, and %w", ErrNoValue, unknownField(name))
 		default:
-			m.Unknown = append(m.Unknown, name)
+			return m, unknownField(name)
 		}
 	}
-	err = m.fill(&in)
-	slices.Sort(m.Ignored)
-	slices.Sort(m.Unknown)
-	m.Unknown = slices.Compact(m.Unknown)
-	if errors.Is(err, ErrNoValue) && len(m.Unknown) > 0 {
-		err = fmt.Errorf("%w, but has the unknown field %.64q", err, m.Unknown[0])
+	if err := cmp.Or(in.check(), m.fill(&in.NewMessage)); err != nil {
+		return m, err
+	}
+	if absent(in.DelayMs) && absent(in.DueAt) {
+		err = m.checkDelayHeaders(&in.exportMarks)
 	}
 	return m, err
+}
+
+// checkDelayHeaders deals with the headers that seem to delay a message whose fields do not.
+func (m *Message) checkDelayHeaders(export *exportMarks) (err error) {
+	for _, h := range m.Properties.Headers {
+		switch {
+		case !IsDelayHeader(h.Name):
+		case export.Sequence == nil:
+			return fmt.Errorf(`the header %.64q delays only Kafka's records: give the message a "delay_ms"`, h.Name)
+		case h.Name == batch.DelayHeader && string(textOf(export.Reason)) == deadletter.ReasonUndecided.String():
+			// Any other exported message has served the delay of its header.
+			m.Delay, err = delay(strconv.AppendQuote(nil, string(h.Value)))
+		}
+	}
+	return err
+}
+
+// IsDelayHeader reports whether a header seems to ask for a delay. Only the Kafka port reads such headers.
+func IsDelayHeader(name string) bool {
+	return name == batch.DelayHeader || name == batch.DeliverAtHeader || batch.IsMisspelledDelay([]byte(name))
+}
+
+// ErrCancelled refuses the export of a cancelled job.
+var ErrCancelled = errors.New(`the job is cancelled, but its copy would run: leave it out, or remove "cancelled"`)
+
+func (e *exportMarks) check() error {
+	cancelled, cancelledErr := flag("cancelled", e.Cancelled)
+	truncated, truncatedErr := flag("truncated", e.Truncated)
+	switch {
+	case cancelled:
+		return ErrCancelled
+	case truncated:
+		return errors.New(`the value is cut short ("truncated"): publish the whole message, as 'sub --json' prints it`)
+	}
+	return cmp.Or(cancelledErr, truncatedErr)
+}
+
+func (in *NewMessage) lacksValue() bool {
+	isNull, _ := flag("null_value", in.NullValue)
+	return in.Value == nil && absent(in.ValueBase64) && !isNull
 }
 
 // repeatedField returns an input field that a valid object has twice, in any case, or "".
@@ -112,30 +156,16 @@ func repeatedField(text []byte) string {
 // ErrNoValue refuses a message that does not say what its value is. That is more likely a mistake than an empty message.
 var ErrNoValue = errors.New(`has no "value" or "value_base64"`)
 
-// UnknownWarning is the warning about one of Message.Unknown.
-func UnknownWarning(name string) string {
-	advice := "the fields are " + strings.Join(inputFields, ", ")
-	if lower := strings.ToLower(name); strings.Contains(lower, "delay") || strings.HasPrefix(lower, "deliver") ||
-		lower == "due_at" {
-		advice = `to delay a message, use "delay_ms"`
-	} else if lower == "cancelled" {
-		advice = "the copy of a cancelled job runs, so leave such messages out"
-	} else if strings.HasPrefix(name, "headers.") {
-		advice = "a header has a name, and a value or value_base64"
-	}
-	return fmt.Sprintf("the unknown field %.64q is ignored; %s", name, advice)
-}
-
 func (m *Message) fill(in *NewMessage) (err error) {
 	p := &m.Properties
 	p.NullValue, err = flag("null_value", in.NullValue)
 	if err != nil {
 		return err
 	}
-	if absent(in.Value) && absent(in.ValueBase64) && !p.NullValue {
-		if in.Value == nil {
-			return ErrNoValue
-		}
+	if in.lacksValue() {
+		return ErrNoValue
+	}
+	if absent(in.Value) && absent(in.ValueBase64) {
 		p.NullValue = true
 	}
 	m.Key, err = textOrBinary("key", in.Key, in.KeyBase64)
@@ -158,13 +188,20 @@ func (m *Message) fill(in *NewMessage) (err error) {
 	if err != nil {
 		return err
 	}
-	p.Time, err = producedAt(in.ProducedAt)
+	p.Time, err = timeOf("produced_at", in.ProducedAt)
 	if err != nil {
 		return err
 	}
 	m.Delay, err = delay(in.DelayMs)
 	if err != nil {
 		return err
+	}
+	m.DeliverAt, err = timeOf("due_at", in.DueAt)
+	if err != nil {
+		return err
+	}
+	if m.Delay != 0 && !m.DeliverAt.IsZero() {
+		return errors.New(`the object has both "delay_ms" and "due_at": keep one`)
 	}
 	return m.fillHeaders(in.Headers)
 }
@@ -247,8 +284,8 @@ func delay(v json.RawMessage) (time.Duration, error) {
 	return time.Duration(math.Ceil(ms)) * time.Millisecond, nil
 }
 
-// producedAt is the inverse of Time. It takes a Unix time where the number of digits tells the unit, from 2001 to 2286.
-func producedAt(v json.RawMessage) (time.Time, error) {
+// timeOf is the inverse of Time. It takes a Unix time where the number of digits tells the unit, from 2001 to 2286.
+func timeOf(name string, v json.RawMessage) (time.Time, error) {
 	s := string(textOf(v))
 	if s == "" {
 		return time.Time{}, nil
@@ -270,5 +307,6 @@ func producedAt(v json.RawMessage) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf(`"produced_at" is %.64q: use a time with a zone, such as 2026-01-31T12:00:00Z`, s)
+	return time.Time{}, fmt.Errorf(
+		"%q is %.64q: use a time with a zone, such as 2026-01-31T12:00:00Z, or Unix seconds or milliseconds", name, s)
 }

@@ -23,7 +23,7 @@ func (m *Message) fillHeaders(v json.RawMessage) (err error) {
 		return fmt.Errorf(`"headers" is %.64s: %s`, v, headerForms)
 	}
 	for i, element := range list {
-		h, err := m.header(element)
+		h, err := headerElement(element)
 		if err != nil {
 			return fmt.Errorf("header %d %w", i+1, err)
 		}
@@ -53,8 +53,8 @@ func headerObject(v json.RawMessage) (headers []client.Header, err error) {
 	return headers, err
 }
 
-// header reads an element of a list. Its errors continue a sentence.
-func (m *Message) header(v json.RawMessage) (h client.Header, err error) {
+// headerElement reads an element of a list. Its errors continue a sentence.
+func headerElement(v json.RawMessage) (h client.Header, err error) {
 	var pair []json.RawMessage
 	if v[0] == '[' && json.Unmarshal(v, &pair) == nil && len(pair) == 2 && pair[0][0] == '"' {
 		return client.Header{Name: string(textOf(pair[0])), Value: textOf(pair[1])}, nil
@@ -76,7 +76,8 @@ func (m *Message) header(v json.RawMessage) (h client.Header, err error) {
 	}
 	for field := range fields {
 		if !isOneOf(field, nameField, "name", "value", "value_base64") {
-			m.Unknown = append(m.Unknown, "headers."+field)
+			return h, fmt.Errorf("has the unknown field %.64q: %s",
+				field, Advice(field, []string{"name", "value", "value_base64"}))
 		}
 	}
 	h.Name = string(textOf(name))

@@ -1,13 +1,19 @@
 package msgjson
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -24,6 +30,7 @@ func TestDecode_TakesTheFormsThatPeopleWrite(t *testing.T) {
 		`"value":"","produced_at":1769860800`:                `"value":"",` + noon,
 		`"value":"","produced_at":"1769860800000"`:           `"value":"",` + noon,
 		`"value":"","produced_at":"2026-01-31 13:00 +01:00"`: `"value":"",` + noon,
+		`"value":"","due_at":1769860800`:                     `"value":"","due_at":1769860800000`,
 		`"value":"","delay_ms":"3.6e6"`:                      `"value":"","delay_ms":3600000`,
 	} {
 		got, err := Decode([]byte("{" + written + "}"))
@@ -37,14 +44,38 @@ func TestDecode_TakesTheFormsThatPeopleWrite(t *testing.T) {
 
 func TestDecode_ReadsEveryFieldAndNamesTheOthers(t *testing.T) {
 	m, err := Decode([]byte(`{"key":"k","value":"v\n","tag":"t","id":"i","delay_ms":1500,"produced_at":"1970-01-01T00:00:02Z",
-		"headers":[{"name":"h","value":"","val":1}],"delay":"5m","partition":3}`))
+		"headers":[{"name":"h","value":""}],"partition":3}`))
 	p := m.Properties
 	if err != nil || string(m.Key)+string(m.Value)+p.Tag+p.ID != "kv\nti" || m.Delay.Seconds() != 1.5 || p.Time.Unix() != 2 ||
 		len(p.Headers) != 1 || p.Headers[0].Name != "h" || p.Headers[0].Value == nil {
 		t.Errorf("got %+v, %v", m, err)
 	}
-	if !slices.Equal(m.Unknown, []string{"delay", "headers.val"}) || !slices.Equal(m.Ignored, []string{"partition"}) {
-		t.Errorf("unknown %q, ignored %q", m.Unknown, m.Ignored)
+	if !slices.Equal(m.Ignored, []string{"partition"}) {
+		t.Errorf("ignored %q", m.Ignored)
+	}
+}
+
+func TestDecode_TakesEveryFieldOfAnExport(t *testing.T) {
+	for _, export := range []any{DeadLetter{}, Delayed{}} {
+		for _, field := range reflect.VisibleFields(reflect.TypeOf(export)) {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if !field.Anonymous && !isOneOf(name, slices.Concat(inputFields, outputFields)...) {
+				t.Errorf("the field %q of %T would be refused", name, export)
+			}
+		}
+	}
+}
+
+func TestDecode_ACopyOfAnUndecidedTransactionKeepsItsDelay(t *testing.T) {
+	l := dlq.Letter{Properties: client.Properties{Headers: []client.Header{{Name: batch.DelayHeader, Value: []byte("7")}}}}
+	for reason, want := range map[deadletter.Reason]time.Duration{
+		deadletter.ReasonUndecided: 7 * time.Millisecond, deadletter.ReasonRejected: 0,
+	} {
+		l.Envelope.Reason = reason
+		text, _ := json.Marshal(DeadLetterOf(&l))
+		if m, err := Decode(text); err != nil || m.Delay != want {
+			t.Errorf("%s gives the delay %v, %v", text, m.Delay, err)
+		}
 	}
 }
 
@@ -56,6 +87,11 @@ func TestDecode_RefusesWhatIsAmbiguous(t *testing.T) {
 		`"delay_ms":"1h"`: "milliseconds", `"delay_ms":"NaN"`: "milliseconds", `"delay_ms":3456000001`: "40 days",
 		`"empty_key":"maybe"`: "true or false", `"key_base64":1234`: "not a string",
 		`"Value":"b"`: "twice", `"delay_ms":60000,"delay_ms":0`: "twice",
+		`"delay":5`: `"delay" is unknown: ` + DelayAdvice, `"delayMs":5`: DelayAdvice, `"deliver_at":5`: DelayAdvice,
+		`"kye":1`: `did you mean "key"`, `"priority":1`: "use key, ", `"headers":[{"name":"h","valeu":1}]`: `mean "value"`,
+		`"due_at":60000`: "seconds or milliseconds", `"due_at":1769860800,"delay_ms":1`: "both",
+		`"cancelled":true`: "its copy would run", `"truncated":true`: "cut short",
+		`"headers":{"mortarmq-delay-ms":5}`: "only Kafka",
 	} {
 		if _, err := Decode([]byte(`{"value":"",` + field + "}")); err == nil || !strings.Contains(err.Error(), cause) {
 			t.Errorf("%s gives %v, want %q", field, err, cause)

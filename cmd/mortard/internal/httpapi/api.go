@@ -93,7 +93,7 @@ func New(opts Options) *API {
 	config.Info.Description = "Topics, groups, messages and dead letters. " +
 		"Requests need the same tokens and grants as on the client port. " +
 		"The URL and the headers may have 64 KiB together; beyond that the status is 431, in plain text."
-	config.Transformers = []huma.Transformer{trimErrors}
+	config.Transformers = []huma.Transformer{trimErrors, adviseOnNames(config.Components.Schemas)}
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}

@@ -76,10 +76,10 @@ func (in *publishInput) records() (records []client.Record, warnings []string, e
 		} else if err != nil {
 			return nil, nil, invalid("message %d: %v", i+1, err)
 		}
-		for _, name := range slices.Concat(m.Unknown, m.Ignored) {
+		for _, name := range m.Ignored {
 			if len(warned) < maxWarnings && !slices.Contains(warned, name) {
 				warned = append(warned, name)
-				warnings = append(warnings, fmt.Sprintf("message %d: %s", i+1, msgjson.UnknownWarning(name)))
+				warnings = append(warnings, fmt.Sprintf("message %d: the field %q of an export is ignored", i+1, name))
 			}
 		}
 		records = append(records, m.Record)

@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
+	"github.com/mortarmq/mortarmq/internal/duetime"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -75,7 +76,7 @@ func checkSystemProperties(sys *pb.SystemProperties, now time.Time) error {
 	tooLong := func(code pb.Code, what, value string, limit int) error {
 		return refuse(code, "the %s has %d bytes: the limit is %d", what, len(value), limit)
 	}
-	switch at := sys.GetDeliveryTimestamp(); {
+	switch {
 	case len(sys.GetMessageGroup()) > protocol.MaxKeyLen:
 		return tooLong(pb.Code_ILLEGAL_MESSAGE_GROUP, "message group", sys.GetMessageGroup(), protocol.MaxKeyLen)
 	case len(sys.GetTag()) > batch.MaxTagLen:
@@ -86,7 +87,19 @@ func checkSystemProperties(sys *pb.SystemProperties, now time.Time) error {
 		return refuse(pb.Code_UNSUPPORTED, "priorities and lite topics are not supported: use separate topics")
 	case sys.GetOrphanedTransactionRecoveryDuration().AsDuration() > 0:
 		return refuse(pb.Code_UNSUPPORTED, "a message cannot set the time of its first transaction check")
+	}
+	return checkDeliveryTime(sys, now)
+}
+
+func checkDeliveryTime(sys *pb.SystemProperties, now time.Time) error {
+	at := sys.GetDeliveryTimestamp()
+	ms := uint64(max(at.AsTime().UnixMilli(), 0))
+	switch wrongUnit := duetime.CheckUnit(ms); {
+	case at == nil && sys.GetMessageType() == pb.MessageType_DELAY:
+		return refuse(pb.Code_ILLEGAL_DELIVERY_TIME, "a message of the type DELAY has no delivery time: set one")
 	case at == nil:
+	case wrongUnit != nil:
+		return refuse(pb.Code_ILLEGAL_DELIVERY_TIME, "the delivery time is %d: %v", ms, wrongUnit)
 	case !at.IsValid() || at.AsTime().Sub(now) > protocol.MaxDelayMs*time.Millisecond:
 		return refuse(pb.Code_ILLEGAL_DELIVERY_TIME, "the delivery time is not valid, or more than 40 days ahead")
 	case sys.GetMessageGroup() != "":

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
 // PropertyFlags are the flags that set message properties.
@@ -22,6 +23,9 @@ func (p *PropertyFlags) Add(f *pflag.FlagSet) {
 		name, value, found := strings.Cut(s, "=")
 		if !found || name == "" {
 			return errors.New("use name=value")
+		}
+		if msgjson.IsDelayHeader(name) {
+			return errors.New("that header delays only Kafka's records: use --delay")
 		}
 		p.headers = append(p.headers, client.Header{Name: name, Value: []byte(value)})
 		return nil

@@ -91,14 +91,15 @@ spaces around the separator and empty rows are published as they are, with a war
 
 --format json reads JSON objects: one per line, indented, or in an array. It restores keys, values and
 properties exactly from the output of 'sub --json' or 'dlq export', and ignores the other fields there,
-such as partition. Each message needs a value. An unknown field gets a warning.
+such as partition. Each message needs a value, and any unknown field is an error. A job that 'find --json'
+marks as cancelled is left out.
 
   key, value              a string; any other JSON stands for its own text
                           (key_base64 and value_base64 take binary data)
   tag, id                 a string or a number
   headers                 {"trace":"7f"}, [["trace","7f"]] or [{"name":"trace","value":"7f"}]
   produced_at             a time with a zone, or Unix seconds or milliseconds
-  delay_ms                up to 40 days
+  delay_ms, due_at        a delay of up to 40 days, or a time as for produced_at
   null_value, empty_key   true to tell a null value from an empty one, and an empty key from none
 
 --header adds to a line's own headers; --tag, --id, --delay and --at replace its own. A message may have
@@ -462,12 +463,18 @@ func (r *publishing) sendEach(
 			m.Delay, m.DeliverAt = r.o.wait, r.o.due
 		}
 		m.Tag = uint64(len(m.Key) + len(m.Value))
-		if err := send(ctx, m); errors.Is(err, client.ErrInvalidProperties) || errors.Is(err, client.ErrInvalidOnce) {
+		if err := send(ctx, m); isInvalidMessage(err) {
 			return exit.Usagef("%s: %w", in.position(), err)
 		} else if err != nil {
 			return err
 		}
 	}
+}
+
+// isInvalidMessage reports whether the client has refused a message for what the input says.
+func isInvalidMessage(err error) bool {
+	return errors.Is(err, client.ErrInvalidProperties) || errors.Is(err, client.ErrInvalidOnce) ||
+		errors.Is(err, client.ErrDelay)
 }
 
 func (r *publishing) sendOne(ctx context.Context, m client.Record) error {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -29,7 +28,6 @@ type pubInput struct {
 	warnedText, warnedTab bool
 	keyed                 keyedChecker
 	objects               msgjson.Splitter // with --format json
-	warnedFields          []string
 }
 
 func newPubInput(o *pubOptions, source io.Reader, note func(string, ...any)) *pubInput {
@@ -40,7 +38,17 @@ func newPubInput(o *pubOptions, source io.Reader, note func(string, ...any)) *pu
 }
 
 // next returns the next message, valid until the next call, and io.EOF after the last one.
-func (in *pubInput) next() (r client.Record, err error) {
+func (in *pubInput) next() (client.Record, error) {
+	for {
+		r, err := in.nextRecord()
+		if !errors.Is(err, msgjson.ErrCancelled) {
+			return r, err
+		}
+		in.note("%s is left out, because the job is cancelled", in.position())
+	}
+}
+
+func (in *pubInput) nextRecord() (r client.Record, err error) {
 	var text []byte
 	if in.o.format == "json" {
 		text, err = in.objects.Next()
@@ -52,7 +60,7 @@ func (in *pubInput) next() (r client.Record, err error) {
 	case err != nil:
 		return r, err
 	case in.o.format == "json":
-		r, err = in.decode(text)
+		r, err = decode(text)
 	case len(in.separator) > 0:
 		r.Key, r.Value, err = in.split(text)
 		if err == nil && !in.o.raw {
@@ -75,20 +83,11 @@ func (in *pubInput) next() (r client.Record, err error) {
 	return r, nil
 }
 
-// maxFieldWarnings is how many unknown JSON fields get a warning.
-const maxFieldWarnings = 10
-
-// decode reads a JSON message, and warns once about each unknown field.
-func (in *pubInput) decode(text []byte) (client.Record, error) {
+// decode reads a JSON message.
+func decode(text []byte) (client.Record, error) {
 	m, err := msgjson.Decode(text)
 	if errors.Is(err, msgjson.ErrNoValue) {
-		err = fmt.Errorf("the object %w: omit --format json to publish each line as it is", err)
-	}
-	for _, name := range m.Unknown {
-		if err == nil && len(in.warnedFields) < maxFieldWarnings && !slices.Contains(in.warnedFields, name) {
-			in.warnedFields = append(in.warnedFields, name)
-			in.note("warning: %s: %s", in.position(), msgjson.UnknownWarning(name))
-		}
+		err = fmt.Errorf("the object %w; omit --format json to publish each line as it is", err)
 	}
 	return m.Record, err
 }

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/duetime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -30,14 +31,17 @@ type Scheduler struct {
 
 // scheduleOf returns the schedule that a message's headers ask for.
 //
-// A DueHeader comes from a consumer that has copied a delayed message, and lets the copy keep its due time. Nobody has
-// asked for that, so it yields to the other two headers and is never a reason for an error.
+// A DueHeader comes from a consumer that has copied a delayed message, and lets the copy keep its due time. It yields
+// to the other two headers, which are the producer's own choice.
 func (s Scheduler) scheduleOf(headers batch.Headers) (batch.Schedule, error) {
 	var name, value, copiedDue []byte
 	for n, v := range headers.All() {
 		switch {
 		case string(n) == batch.DueHeader:
 			copiedDue = v
+		case batch.IsMisspelledDelay(n):
+			return batch.Schedule{}, fmt.Errorf("the header %.64q is unknown: to delay a record, use %s or %s",
+				n, batch.DelayHeader, batch.DeliverAtHeader)
 		case string(n) != batch.DelayHeader && string(n) != batch.DeliverAtHeader:
 		case name == nil:
 			name, value = n, v
@@ -48,12 +52,24 @@ func (s Scheduler) scheduleOf(headers batch.Headers) (batch.Schedule, error) {
 		}
 	}
 	if name == nil {
-		schedule, _ := s.parse(copiedDue, true)
-		return schedule, nil
+		return s.copiedSchedule(copiedDue)
 	}
 	schedule, err := s.parse(value, string(name) == batch.DeliverAtHeader)
 	if err != nil {
 		return batch.Schedule{}, fmt.Errorf("the header %s is %.32q: %w", name, value, err)
+	}
+	return schedule, nil
+}
+
+// copiedSchedule returns the schedule for the value of a DueHeader, which is nil if there is none.
+func (s Scheduler) copiedSchedule(due []byte) (batch.Schedule, error) {
+	if due == nil {
+		return batch.Schedule{}, nil
+	}
+	schedule, err := s.parse(due, true)
+	if err != nil {
+		return schedule, fmt.Errorf("the header %s is %.32q: %w; or remove the header to make the record due at once",
+			batch.DueHeader, due, err)
 	}
 	return schedule, nil
 }
@@ -70,9 +86,11 @@ func (s Scheduler) parse(value []byte, isTime bool) (batch.Schedule, error) {
 	if isTime {
 		dueMs, delayMs = delayMs, delayMs-min(delayMs, s.NowMs)
 	}
-	switch {
+	switch wrongUnit := duetime.CheckUnit(dueMs); {
 	case !ok:
 		return batch.Schedule{}, errNotDigits
+	case wrongUnit != nil:
+		return batch.Schedule{}, wrongUnit
 	case delayMs > protocol.MaxDelayMs:
 		return batch.Schedule{}, errTooFar
 	case delayMs == 0:
@@ -83,15 +101,17 @@ func (s Scheduler) parse(value []byte, isTime bool) (batch.Schedule, error) {
 	return batch.Schedule{DelayMs: uint32(delayMs), DueMs: dueMs}, nil
 }
 
-// parseDigits reads a decimal number without a sign. One that is far beyond every limit is lowered, so that it does not
-// overflow.
+// parseDigits reads a decimal number without a sign. One that would overflow becomes math.MaxUint64.
 func parseDigits(text []byte) (n uint64, ok bool) {
-	const ceiling = math.MaxUint64 / 16
 	for _, c := range text {
-		if c < '0' || c > '9' {
+		switch {
+		case c < '0' || c > '9':
 			return 0, false
+		case n >= math.MaxUint64/10:
+			n = math.MaxUint64
+		default:
+			n = n*10 + uint64(c-'0')
 		}
-		n = min(n*10+uint64(c-'0'), ceiling)
 	}
 	return n, len(text) > 0
 }

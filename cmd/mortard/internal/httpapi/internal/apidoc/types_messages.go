@@ -56,7 +56,7 @@ var messageTypes = map[string]goType{
 		"partition": doc("The partition for all of them. Default: by key, or in turn for messages without one"),
 	}},
 	"msgjson.NewMessage": {"A message to publish. It needs `value`, `value_base64` or `null_value`. " +
-		"Null counts as absent except in `value`, and unknown fields cause a warning", fields{
+		"Null counts as absent except in `value`, and unknown fields are refused, except those of an export", fields{
 		"key": anyJSON.doc(fmt.Sprintf("The key, which chooses the partition: up to %d bytes. "+
 			"JSON other than a string stands for its own text", protocol.MaxKeyLen)),
 		"key_base64":   base64.and(typed("string")).doc("A binary key, instead of `key`"),
@@ -70,6 +70,8 @@ var messageTypes = map[string]goType{
 			doc("The publisher's time: RFC 3339, or Unix seconds (10 digits) or milliseconds (13 digits)"),
 		"delay_ms": typed("number").between(0, protocol.MaxDelayMs).
 			doc("Consumer groups get the message this long after it is stored; up to 40 days"),
+		"due_at": anyOf(typed("string"), typed("number")).
+			doc("Instead of `delay_ms`: when consumer groups get the message, in the forms of `produced_at`"),
 		"null_value": typed("boolean").doc("The value is null, not empty"),
 		"empty_key":  typed("boolean").doc("The key is empty, not absent"),
 	}},

@@ -1,0 +1,8 @@
+package web
+
+import "testing"
+
+func TestOptions_AnUnknownOneIsRefusedWithTheLikelyOne(t *testing.T) {
+	t.Parallel()
+	runScript(t, "options.mjs", wsURL(startBroker(t)))
+}
