@@ -278,7 +278,8 @@ func (a *app) topicsDelete() *cobra.Command {
 		Use:   "delete NAME",
 		Short: "Delete a spread topic with its messages and consumer groups",
 		Long: `Delete a spread topic from all replica groups. This cannot be undone. The name stays reserved until
-every group with a share has deleted it.
+every group with a share has deleted it. If standard input is a terminal, the command asks for
+confirmation unless --yes is given.
 
 Use --force only for a group that is gone. If it does return, it serves its share until the controller
 reaches it, and messages that it accepts in that time are deleted.
@@ -290,7 +291,10 @@ Columns: result (deleted or not_found).`,
 	force := c.Flags().Bool("force", false, "free the name without waiting for groups that are down")
 	strayOn := c.Flags().String("stray-on", "", "keep the registered topic, and delete the other spread topic of this name that this `group` holds")
 	c.MarkFlagsMutuallyExclusive("force", "stray-on")
-	cli.AcceptYes(c)
+	ask := cli.AskBeforeDeleting(c)
+	c.PreRunE = func(_ *cobra.Command, args []string) error {
+		return exit.OrLocal(ask("Permanently delete spread topic %q with its messages and groups?", args[0]))
+	}
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
 		name := args[0]
 		found, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {

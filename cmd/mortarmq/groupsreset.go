@@ -47,10 +47,11 @@ offsets (-1 if none); offset N is sequence N + 1. A share group is moved like an
 
 The position is earliest, latest, the sequence of the next message to read, or a time, which selects
 the first message stored at or after it. A partition without that position moves to its nearest end.
-A sequence beyond the end of every partition is refused. A future time gets a warning.
+A sequence beyond the end of every partition is refused, and so is a time in the future.
 
 Delayed messages before the new position that the group is still waiting for are kept. With latest or
 --drop-delayed they are dropped. Either way their number goes to standard error, also with --dry-run.
+If standard input is a terminal, those two ask for confirmation unless --yes is given.
 
 Columns: partition, from, to (the sequence up to which all messages are finished, before and after,
 apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are not 0.`,
@@ -70,6 +71,7 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 	f.BoolVar(&kafka, "kafka", false, "move the Kafka group of this name, even if there is also a native one")
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	cli.Keywords(c, "to", "earliest", "latest")
+	ask := cli.AskBeforeDeleting(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return exit.Usagef("--topic is missing: name the topic that the group reads")
@@ -83,6 +85,11 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		target, err := messages.ParsePosition(inv, "to", to)
 		if err != nil {
 			return err
+		}
+		if !dryRun && (dropDelayed || target == client.Latest()) {
+			if err := ask("Make group %q skip its unfinished messages, delayed ones included?", args[0]); err != nil {
+				return err
+			}
 		}
 		opts := client.ResetOptions{Force: force, DryRun: dryRun, DropDelayed: dropDelayed}
 		if partition >= 0 {
@@ -177,7 +184,8 @@ func groupsDelete(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete GROUP --topic TOPIC",
 		Short: "Delete a consumer group",
-		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept.
+		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept. If standard
+input is a terminal, the command asks for confirmation unless --yes is given.
 
 A group with members is only deleted with --force. The check for members uses the admin port.
 
@@ -195,7 +203,7 @@ Columns: result (deleted or not_found; both exit with 0).`,
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required without --kafka)")
 	c.Flags().BoolVar(&kafka, "kafka", false, "delete the Kafka group of this name")
 	c.Flags().BoolVar(&force, "force", false, "delete a native group or work queue even if it has members, ending their subscriptions")
-	cli.AcceptYes(c)
+	ask := cli.AskBeforeDeleting(c)
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		switch {
@@ -203,7 +211,11 @@ Columns: result (deleted or not_found; both exit with 0).`,
 			return exit.Usagef("%v, or add --kafka for a Kafka group", missingTopic())
 		case topic == "" && c.Flags().Changed("topic"):
 			return missingTopic()
-		case kafka:
+		}
+		if err := ask("Delete group %q, and forget which messages it has finished?", args[0]); err != nil {
+			return err
+		}
+		if kafka {
 			return deleteKafkaGroup(ctx, inv, topic, args[0], force)
 		}
 		return deleteGroup(ctx, inv, topic, args[0], force)

@@ -8,8 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -17,7 +16,7 @@ import (
 // onTerminal returns what write sends to a pseudo-terminal.
 func onTerminal(t *testing.T, write func(terminal *os.File)) string {
 	t.Helper()
-	screen, terminal := openTerminal(t)
+	screen, terminal := clitest.OpenTerminal(t)
 	write(terminal)
 	_ = terminal.Close()
 	shown, _ := io.ReadAll(screen) // it ends with EIO
@@ -51,37 +50,36 @@ func TestTerminal_NamesAreEscapedOnBothStreamsButNotInPipes(t *testing.T) {
 	}
 }
 
-// openTerminal returns both ends of a new terminal.
-func openTerminal(t *testing.T) (outer, inner *os.File) {
-	t.Helper()
-	outer, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip("no terminals here: ", err)
-	}
-	t.Cleanup(func() { outer.Close() })
-	if err := unix.IoctlSetPointerInt(int(outer.Fd()), unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	n, err := unix.IoctlGetInt(int(outer.Fd()), unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	inner, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { inner.Close() })
-	return outer, inner
-}
-
 func TestSub_EscapesControlBytesOnATerminal(t *testing.T) {
 	startBroker(t, 1)
 	mortarmq(t, "", "pub", "t", "--key", "\u009b", "\x1b[31mü\xff")
-	outer, inner := openTerminal(t)
+	outer, inner := clitest.OpenTerminal(t)
 	if code := run(t.Context(), []string{"sub", "t", "--group", "g", "--count", "1", "--format", "\x1b[1m%k %V %v|"}, nil, inner, io.Discard); code != exit.OK {
 		t.Fatalf("exit code %d", code)
 	}
 	if got, err := bufio.NewReader(outer).ReadString('|'); got != "\x1b[1m"+`\u009b 8 \x1b[31mü\xff|` {
 		t.Errorf("the terminal got %q, %v", got, err)
 	}
+}
+
+func TestDelete_AsksOnATerminal(t *testing.T) {
+	startBroker(t, 1)
+	mortarmq(t, "", "pub", "t", "a", "b")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "1").want(t, exit.OK, "a\n")
+	answering := func(answer, command string) result {
+		keyboard, terminal := clitest.OpenTerminal(t)
+		fmt.Fprintln(keyboard, answer)
+		var stdout, stderr lockedBuffer
+		code := run(t.Context(), strings.Fields(command), terminal, &stdout, &stderr)
+		return result{code, stdout.String(), stderr.String()}
+	}
+	for _, command := range []string{
+		"topics delete t", "groups delete g --topic t --force", "groups delete g --kafka",
+		"groups reset g --topic t --to latest", "groups reset g --topic t --to 2 --drop-delayed",
+	} {
+		answering("", command).says(t, exit.Local, "[y/N] mortarmq: canceled")
+	}
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "1").want(t, exit.OK, "b\n")
+	answering("y", "topics delete t").want(t, exit.OK, "deleted\n")
+	answering("n", "topics delete t --yes").want(t, exit.OK, "not_found\n")
 }

@@ -130,16 +130,19 @@ func topicsDelete(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Delete a topic with its messages and groups",
-		Long: `Permanently delete a topic with its messages and consumer groups, without asking for confirmation.
-Its files are removed in the background.
+		Long: `Permanently delete a topic with its messages and consumer groups. Its files are removed in the
+background. If standard input is a terminal, the command asks for confirmation unless --yes is given.
 
 Columns: result (deleted or not_found; both exit with 0).`,
 		Example:           `  mortarmq topics delete orders`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	cli.AcceptYes(c)
+	ask := cli.AskBeforeDeleting(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		if err := ask("Permanently delete topic %q with its messages and groups?", args[0]); err != nil {
+			return err
+		}
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			_, err := c.Lookup(ctx, args[0])
 			if err == nil {

@@ -100,9 +100,3 @@ func nearFlags(cmd *cobra.Command, name string) (near []string) {
 	}
 	return near
 }
-
-// AcceptYes adds --yes to a command that deletes without asking, so that a script can pass it as it does to those that
-// ask.
-func AcceptYes(c *cobra.Command) {
-	c.Flags().BoolP("yes", "y", false, "has no effect, because this command never asks for confirmation")
-}

@@ -1,13 +1,11 @@
 package invocation
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"golang.org/x/term"
 
@@ -51,16 +49,5 @@ func (inv *Invocation) AskSecret(ctx context.Context, prompt string) (string, er
 
 // Confirm asks a question on standard error. Anything but yes, including an interrupt, means no.
 func (inv *Invocation) Confirm(ctx context.Context, question string) bool {
-	fmt.Fprintf(inv.Stderr, "%s [y/N] ", cli.EscapeFor(inv.Stderr, question))
-	answer := make(chan string, 1)
-	go func() { // a read from a terminal cannot be interrupted
-		line, _ := bufio.NewReader(inv.Stdin).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case <-ctx.Done():
-		return false
-	case word := <-answer:
-		return word == "y" || word == "yes"
-	}
+	return cli.Confirm(ctx, inv.Stdin, inv.Stderr, question)
 }

@@ -10,31 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"golang.org/x/sys/unix"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 )
-
-// openTerminal returns both ends of a new terminal.
-func openTerminal(t *testing.T) (outer, inner *os.File) {
-	t.Helper()
-	outer, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip("no terminals here: ", err)
-	}
-	t.Cleanup(func() { outer.Close() })
-	if err := unix.IoctlSetPointerInt(int(outer.Fd()), unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	n, err := unix.IoctlGetInt(int(outer.Fd()), unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	inner, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { inner.Close() })
-	return outer, inner
-}
 
 // What a shell has started with & draws nothing over the command that is typed next.
 func TestProgress_IsForTheForeground(t *testing.T) {
@@ -51,7 +28,7 @@ func TestProgress_IsForTheForeground(t *testing.T) {
 	}
 	switch as := os.Getenv(role); as {
 	case "":
-		_, terminal := openTerminal(t)
+		_, terminal := clitest.OpenTerminal(t)
 		if !inForeground(terminal) {
 			t.Error("a terminal that controls somebody else counts as another one's")
 		}
