@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -191,7 +192,8 @@ func TestSub_WithoutAGroupLeavesNothingBehind(t *testing.T) {
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b", "c")
 	wantOutput(t, run(t, d, 0, "", "sub", "orders", "--group", "billing", "--count", "1"), "a\n")
-	for from, want := range map[string]string{"earliest": "a\nb\nc\n", "latest": "", "3": "c\n", "1h": "a\nb\nc\n", "2030-01-01T00:00:00Z": ""} {
+	afterAll := time.Now().Add(30 * time.Second).Format(time.RFC3339)
+	for from, want := range map[string]string{"earliest": "a\nb\nc\n", "latest": "", "3": "c\n", "1h": "a\nb\nc\n", afterAll: ""} {
 		if out := run(t, d, 0, "", "sub", "orders", "--from", from, "--exit-empty"); out != want {
 			t.Errorf("from %s: %q, want %q", from, out, want)
 		}

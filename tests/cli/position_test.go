@@ -30,5 +30,6 @@ func TestPosition_NeverSkipsTheBacklogSilently(t *testing.T) {
 	wantOutput(t, wantNote(t, d, "local time 2020-12-24T00:00:00", "sub", "t", "--group", "g", "--from", "2020-12-24", "--exit-empty"), "a\nb\n")
 	wantNote(t, d, "--from has no effect", "sub", "t", "--group", "g", "--from", "1766570400", "--exit-empty")
 	wantError(t, d, 4, "--to latest", "groups", "reset", "g", "--topic", "t", "--to", "1766570400", "--dry-run")
-	wantNote(t, d, "in the future", "groups", "reset", "g", "--topic", "t", "--to", "2200-01-01")
+	wantError(t, d, 2, "in the future", "groups", "reset", "g", "--topic", "t", "--to", "2200-01-01")
+	wantError(t, d, 2, "in the future", "sub", "t", "--group", "new", "--from", "2200-01-01")
 }

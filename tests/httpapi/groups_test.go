@@ -248,7 +248,8 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	s.cli("reader", remove+" --kafka", refused, "admin")
 	s.cli("operator", reset+"402", refused, "no partition has reached")
 	s.cli("operator", reset+"latest --partition 2", refused, "outside 0..1")
-	for to, offset := range map[string]int{"earliest": 0, "latest": 400, "1h": 0, "2200-01-01T00:00:00Z": 400} {
+	afterAll := time.Now().Add(30 * time.Second).Format(time.RFC3339)
+	for to, offset := range map[string]int{"earliest": 0, "latest": 400, "1h": 0, afterAll: 400} {
 		s.cli("operator", reset+to+" --dry-run", 0, fmt.Sprintf("0\t100\t%d\n1\t100\t%[1]d\n", offset))
 	}
 	s.cli("operator", reset+"latest", 0, "0\t100\t400\n1\t100\t400\n")

@@ -9,14 +9,52 @@ import (
 	"testing"
 )
 
-func TestAPI_PublishTakesJSONValuesAndWarnsOfUnknownFields(t *testing.T) {
+func TestAPI_PublishTakesJSONValuesAndIgnoresTheFieldsOfAnExport(t *testing.T) {
 	t.Parallel()
 	c := callerOf(t, start(t, map[string]any{}), "")
 	c.ok("PUT topics/t", `{"partitions":1}`)
-	c.ok("POST topics/t/messages", `{"messages":[{"key":7,"value":{"id":9007199254740993},"headers":{"h":"x"},"delay_ms":"5000","kye":1}]}`,
+	c.ok("POST topics/t/messages", `{"messages":[{"key":7,"value":{"id":9007199254740993},"headers":{"h":"x"},"delay_ms":"5000","sequence":1}]}`,
 		"warnings.#=1")
 	c.ok("GET topics/t/partitions/0/messages", "",
 		"messages.0.key=7", `messages.0.value={"id":9007199254740993}`, "messages.0.headers.0.name=h", "messages.0.delay_ms=5000")
+}
+
+func TestAPI_AnUnknownNameIsRefusedWithTheLikelyOne(t *testing.T) {
+	t.Parallel()
+	c := callerOf(t, start(t, nil), "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	const publish, valid = "POST topics/t/messages", `{"messages":[{"value":"a"}]}`
+	for _, r := range []struct{ request, body, name, likely string }{
+		{publish, `{"messages":[{"value":"a"},{"value":"b","delay":5000}]}`, "message 2", "delay_ms"},
+		{publish, `{"messages":[{"value":"a","deliver_at":1}]}`, "deliver_at", "due_at"},
+		{publish, `{"messages":[{"value":"a","headers":{"mortarmq-delay-ms":"5"}}]}`, "Kafka", "delay_ms"},
+		{publish, `{"messages":[{"value":"a","headers":{"mortarmq-due-ms":"9000000000000"}}]}`, "due-ms", "a delay"},
+		{publish, `{"messages":[{"value":"a"}],"delay":5000}`, "body.delay", "delay_ms"},
+		{publish, `{"messages":[{"value":"a"}],"partiton":0}`, "partiton", "did you mean"},
+		{publish + "?delay_ms=5000", valid, "query.delay_ms", "to delay a message"},
+		{publish + "?dedup=5000", valid, "query.dedup", "dedup_ms"},
+		{"POST topics/t/groups/g/nack?delay=5", `{"receipts":["r"]}`, "query.delay", "delay_ms"},
+		{"POST topics/t/cancel", `{"id":"a","kye":"k"}`, "body.kye", "did you mean"},
+	} {
+		c.refused(r.request, r.body, 422, r.name)
+		c.refused(r.request, r.body, 422, r.likely)
+	}
+	c.ok("GET topics/t/partitions/0/messages", "", "messages.#=0")
+}
+
+func TestAPI_ACopyRunsNoCancelledJob(t *testing.T) {
+	t.Parallel()
+	c := callerOf(t, start(t, nil), "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	c.ok("POST topics/t/messages", `{"messages":[{"value":"a"},{"value":"b"}]}`)
+	c.ok("POST topics/t/cancel", `{"partition":0,"sequence":2}`)
+	var page struct {
+		Messages json.RawMessage `json:"messages"`
+	}
+	c.ok("GET topics/t/messages", "", "messages.0.cancelled=true", "messages.1.cancelled=")
+	listed := c.ok("GET topics/t/partitions/0/messages", "", "messages.0.cancelled=", "messages.1.cancelled=true")
+	check(t, json.Unmarshal([]byte(listed.body), &page))
+	c.refused("POST topics/t/messages", `{"messages":`+string(page.Messages)+"}", 422, "message 2: the job is cancelled")
 }
 
 // settingsOf returns a group's settings as the API gives them.
@@ -86,4 +124,12 @@ func TestAPI_InvalidNamesAndLongURLsAreTheCallersFault(t *testing.T) {
 	c.refused("PATCH topics/t/groups/a%20b", `{"settings":{}}`, http.StatusUnprocessableEntity, "group name")
 	long := strings.Repeat("0", 16<<10)
 	c.refused("GET topics/t/messages?before="+long+"&after="+long, "", http.StatusUnprocessableEntity, "not a cursor")
+}
+
+func TestAPI_AResetToTheFutureIsRefused(t *testing.T) {
+	t.Parallel()
+	c := callerOf(t, start(t, nil), "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	c.ok("PUT topics/t/groups/g", `{}`)
+	c.refused("POST topics/t/groups/g/reset", `{"to":"2200-01-01T00:00:00Z"}`, 422, "in the future")
 }

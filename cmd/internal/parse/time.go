@@ -2,6 +2,7 @@ package parse
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 )
@@ -31,4 +32,16 @@ func Time(s string, now time.Time) (t time.Time, local bool, err error) {
 		}
 	}
 	return time.Time{}, false, errTime
+}
+
+// clockAllowance is how far another host's clock may be ahead, for a time that was taken from it.
+const clockAllowance = time.Minute
+
+// CheckPast refuses a time in the future as a position in a topic. It is usually in the wrong zone, and would skip the
+// whole backlog. The error continues a sentence that begins with the name of the value.
+func CheckPast(t, now time.Time) error {
+	if t.Sub(now) <= clockAllowance {
+		return nil
+	}
+	return fmt.Errorf("is %s, which is in the future: use latest to skip every stored message", t.Format(time.RFC3339))
 }

@@ -176,7 +176,7 @@ type cursorMove struct {
 }
 
 func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetResult, error) {
-	target, err := parsePosition("to", in.Body.To, receivedAt(ctx))
+	target, err := parseResetTarget(in.Body.To, receivedAt(ctx))
 	if err != nil {
 		return resetResult{}, err
 	}
@@ -206,6 +206,16 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 
 func beyondEveryPartition(seq uint64) error {
 	return invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
+}
+
+// parseResetTarget reads the field "to" of a reset.
+func parseResetTarget(text string, now time.Time) (client.ResetTarget, error) {
+	if t, err := parseTime("to", text, now); err == nil {
+		if err := parse.CheckPast(t, now); err != nil {
+			return client.ResetTarget{}, invalid("to %v", err)
+		}
+	}
+	return parsePosition("to", text, now)
 }
 
 func parsePosition(name, text string, now time.Time) (client.ResetTarget, error) {

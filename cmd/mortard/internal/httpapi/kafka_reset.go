@@ -42,7 +42,7 @@ type offsetMove struct {
 }
 
 func (a *API) resetKafkaGroup(ctx context.Context, in *kafkaResetInput) (out kafkaResetResult, err error) {
-	target, err := parsePosition("to", in.Body.To, receivedAt(ctx))
+	target, err := parseResetTarget(in.Body.To, receivedAt(ctx))
 	if err != nil {
 		return out, err
 	}

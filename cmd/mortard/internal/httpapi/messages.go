@@ -25,7 +25,7 @@ type storedMessage struct {
 	StoredAt  string `json:"stored_at" doc:"The broker's time of the publish, in RFC 3339"`
 	DelayMs   int64  `json:"delay_ms,omitempty" doc:"How long after stored_at groups get it"`
 	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
-	Cancelled bool   `json:"cancelled,omitempty" doc:"No consumer group will start it. Only a search by key or id tells"`
+	Cancelled bool   `json:"cancelled,omitempty" doc:"No consumer group will start it, and a publish refuses it"`
 	msgjson.Content
 	DeadLetter *originalMessage `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
 
@@ -102,7 +102,10 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (out message
 		}
 		defer r.Close()
 		out, size, err = in.readMessages(ctx, r, pageBytes)
-		return size, err
+		if err != nil {
+			return size, err
+		}
+		return size, markCancelled(ctx, r, out.Messages)
 	})
 	return out, err
 }

@@ -107,6 +107,9 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 		}
 	}
 	out.ScannedTo = msgjson.Time(oldest)
+	if err := markCancelledInTopic(ctx, c, in.Topic, out.Messages); err != nil {
+		return out, err
+	}
 	if complete {
 		return out, nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -33,9 +34,8 @@ func ParsePosition(inv *invocation.Invocation, flag, s string) (client.ResetTarg
 	if err != nil {
 		return client.ResetTarget{}, fmt.Errorf("%w; or use earliest, latest or a sequence number", err)
 	}
-	if t.After(time.Now()) {
-		inv.Note("warning: --%s %s is in the future; like latest, it skips every message stored so far",
-			flag, t.Format(time.RFC3339))
+	if err := parse.CheckPast(t, time.Now()); err != nil {
+		return client.ResetTarget{}, exit.Usagef("--%s %w", flag, err)
 	}
 	return client.AtTime(t), nil
 }
