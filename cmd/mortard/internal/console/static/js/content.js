@@ -75,7 +75,7 @@ export const messageRoute = (topic, partition, sequence) => path`/topics/${topic
 export const messageTable = (topic, messages, ifEmpty, mark) => table(messages, {
   Message: (m) => row(
     Object.assign(link(messageRoute(topic, m.partition, m.sequence), `${m.partition}/${m.sequence}`), { title: "Partition/sequence" }),
-    m.redriven && badge("redriven", "warn")),
+    m.redriven && badge("redriven", "warn"), m.cancelled && badge("cancelled", "warn")),
   Stored: (m) => preciseTime(m.stored_at),
   Key: (m) => preview(m.key, m.key_base64, { mark }),
   ...(messages.some((m) => m.tag) && { Tag: (/** @type {Message} */ m) => preview(m.tag, undefined) }),

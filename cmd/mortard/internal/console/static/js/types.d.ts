@@ -282,6 +282,7 @@ export interface Message extends Content {
   stored_at: string;
   delay_ms?: number;
   redriven?: boolean;
+  cancelled?: boolean;
   value_bytes?: number;
   truncated?: boolean;
   dead_letter?: Content & { topic: string; reason: string; attempts: number; error?: string; by_operator?: boolean };

@@ -1,7 +1,7 @@
 import { get, path, request, search } from "../api.js";
 import { dueChart, rateChart } from "../chart.js";
 import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table, tabs } from "../dom.js";
-import { bytes, count, plural } from "../format.js";
+import { bytes, count, parseDuration, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
 import { History } from "../history.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
@@ -88,17 +88,23 @@ export function topicPage({ path: { topic }, signal }) {
 function publish(topic, done) {
   const key = input();
   const tag = input();
+  const delay = input({ placeholder: "none" });
   const headers = h("textarea", { rows: 2, spellcheck: false });
   const value = h("textarea", { rows: 5, spellcheck: false });
   dialog({
     title: `Publish to ${topic}`,
     body: [
       field("Key", key, "Optional. Messages with the same key stay in order."), field("Value", value), field("Tag", tag),
-      field("Headers", headers, "One name=value per line."), muted("Every group of this topic will receive the message."),
+      field("Headers", headers, "One name=value per line."), field("Delay", delay, "Such as 30s, 15m or 7d."),
+      muted("Every group of this topic will receive the message."),
     ],
     confirm: "Publish",
     async action() {
-      const message = { key: key.value, value: value.value, tag: tag.value, headers: headers.value.split("\n").filter(Boolean).map(parseHeader) };
+      const message = {
+        key: key.value, value: value.value, tag: tag.value,
+        headers: headers.value.split("\n").filter(Boolean).map(parseHeader),
+        delay_ms: delay.value.trim() ? parseDuration(delay.value.trim()) : undefined,
+      };
       /** @type {{messages: {partition: number, sequence: number}[]}} */
       const { messages: [stored] } = await request("POST", path`/topics/${topic}/messages`, { body: { messages: [message] } });
       done();
