@@ -33,9 +33,14 @@ type writtenBatch struct {
 
 func (b *writtenBatch) end() int64 { return b.ends[len(b.ends)-1] }
 
+// countThrough returns how many messages with these ends lie wholly before an offset.
+func countThrough(ends []int64, offset int64) int {
+	return sort.Search(len(ends), func(i int) bool { return ends[i] > offset })
+}
+
 // ackThrough acknowledges the messages that lie wholly before an offset, and returns how many do not.
 func (b *writtenBatch) ackThrough(offset int64) (left int) {
-	n := sort.Search(len(b.ends), func(i int) bool { return b.ends[i] > offset })
+	n := countThrough(b.ends, offset)
 	b.AckFirst(n)
 	return len(b.ends) - n
 }

@@ -107,6 +107,9 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 	if s.writeErr == nil {
 		s.writeErr = s.out.flush()
 	}
+	if s.writeErr != nil { // the acknowledger must not wait for bytes that will never be written
+		s.ends = s.ends[:countThrough(s.ends, s.acks.out.Written())]
+	}
 	if s.writeErr != nil || s.reached(count) {
 		s.stop()
 	}

@@ -71,6 +71,9 @@ func (o *Outlet) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// Written returns how many bytes have been written.
+func (o *Outlet) Written() int64 { return o.written.Load() }
+
 // Taken returns how many of the written bytes have been taken. It flushes a file. The count is valid with an error too,
 // which means that the rest will not be taken. It may be too low while a write is in progress.
 func (o *Outlet) Taken() (int64, error) {
