@@ -81,5 +81,6 @@ func TestDelete_AsksOnATerminal(t *testing.T) {
 	}
 	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "1").want(t, exit.OK, "b\n")
 	answering("y", "topics delete t").want(t, exit.OK, "deleted\n")
-	answering("n", "topics delete t --yes").want(t, exit.OK, "not_found\n")
+	mortarmq(t, "", "topics", "create", "other")
+	answering("n", "topics delete other --yes").want(t, exit.OK, "deleted\n")
 }

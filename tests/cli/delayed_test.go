@@ -61,7 +61,7 @@ func TestCancel_ACopyLeavesCancelledJobsOut(t *testing.T) {
 	succeed(t, d, "pub t charge-5 --id other --dedup 1h")
 	succeed(t, d, "cancel t --id other")
 	for _, flags := range []string{"", "--skip-cancelled", "--last 1", "--partition 0"} {
-		wantOutput(t, succeed(t, d, "sub t --exit-empty "+flags), "charge-50\n")
+		wantOutput(t, succeed(t, d, "sub t --exit-empty %s", flags), "charge-50\n")
 	}
 	wantOutput(t, succeed(t, d, "sub t --exit-empty --include-cancelled"), "charge-500\ncharge-50\ncharge-5\n")
 	found := strings.Split(succeed(t, d, "find t --id charge --json"), "\n")

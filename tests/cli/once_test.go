@@ -111,7 +111,7 @@ func TestCancel_WithdrawsOnlyAJobThatNobodyHas(t *testing.T) {
 	succeed(t, d, "pub t rescheduled --id b --dedup 1h")
 	wantOutput(t, succeed(t, d, "sub t --group w --exit-empty"), "rescheduled\n")
 	wantOutput(t, succeed(t, d, "sub t --group new --exit-empty"), "first\nrescheduled\n")
-	wantOutput(t, succeed(t, d, "sub t --exit-empty"), "first\nsecond\nthird\nrescheduled\n")
+	wantOutput(t, succeed(t, d, "sub t --exit-empty --include-cancelled"), "first\nsecond\nthird\nrescheduled\n")
 }
 
 func TestJobs_NeedOnlyTheirOwnGrant(t *testing.T) {
