@@ -146,7 +146,8 @@ func TestInteropConsole_FindsAndCancelsADelayedJob(t *testing.T) {
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	api.ok("GET "+group+"/delayed?limit=1000", "", "delayed.#=297", "delayed.1.id=invoice-2")
+	api.ok("GET "+group+"/delayed?limit=1000", "", "delayed.#=298", "delayed.1.id=invoice-2")
+	api.ok("GET topics/reminders/partitions/0/messages?from=300", "", "messages.#=1", "messages.0.delay_ms=3600000")
 	api.ok("GET topics/reminders/find?id=invoice-250", "", "messages.0.cancelled=true")
 }
 

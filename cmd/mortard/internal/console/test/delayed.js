@@ -58,12 +58,28 @@ async function pageThroughWithoutTheGrantToCancel() {
 }
 
 async function findAndCancelWithThePublishGrant() {
-  const { list, modal, press, rowOf } = await visit("shop");
+  const { page, list, modal, press, rowOf } = await visit("shop");
   await list.getByLabel("Exact id or key").fill("customer-250");
   await press("Find");
   await press("Cancel job", rowOf("invoice-250"));
   await press("Cancel the job", modal);
   await list.getByText("Nothing matches").waitFor();
+  await page.goto(`http://${ADMIN}/ui/#/topics/reminders/messages`);
+  await page.getByRole("row").filter({ hasText: "customer-250" }).getByText("cancelled").waitFor();
+}
+
+async function publishWithADelay() {
+  const { page, list, modal, press } = await visit("root");
+  await list.waitFor(); // signing in reloads the page
+  await page.goto(`http://${ADMIN}/ui/#/topics/reminders`);
+  await press("Publish", page.getByRole("main"));
+  await modal.getByLabel("Headers").fill("mortarmq-delay-ms=60000");
+  await press("Publish", modal);
+  await modal.getByRole("alert").getByText("delays only Kafka's records").waitFor();
+  await modal.getByLabel("Headers").fill("");
+  await modal.getByLabel("Delay").fill("1h");
+  await press("Publish", modal);
+  await modal.waitFor({ state: "hidden" });
 }
 
 async function cancelWithTheAdminGrant() {
@@ -204,6 +220,7 @@ try {
   await pageThroughWithoutTheGrantToCancel();
   await findAndCancelWithThePublishGrant();
   await cancelWithTheAdminGrant();
+  await publishWithADelay();
   assert.deepEqual(problems, []);
 } finally {
   await browser.close();

@@ -233,9 +233,6 @@ async function findAStuckKeyAmongOthers() {
   await see("no group will start it");
   await see("cancelled", rowOf("billers"));
   await look("cancelled");
-  await follow("invoices");
-  await follow("Messages");
-  await see("cancelled", rowOf("0/3"));
 }
 
 /** The user operator has only the admin grant. */

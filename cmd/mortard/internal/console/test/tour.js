@@ -225,15 +225,8 @@ async function manageATopic() {
   await see("murmur2");
   await press("Publish");
   await modal.getByLabel("Value", { exact: true }).fill("a test message");
-  await modal.getByLabel("Headers").fill("mortarmq-delay-ms=60000");
-  await press("Publish", modal);
-  await see("delays only Kafka's records", modal.getByRole("alert"));
-  await modal.getByLabel("Headers").fill("");
-  await modal.getByLabel("Delay").fill("1h");
   await look("publish");
   await confirm("Publish");
-  const stored = await eventually("/topics/scratch/messages", ({ messages = [] }) => messages.length > 0);
-  assert.equal(stored.messages[0].delay_ms, 3600_000);
   await follow("Messages");
   await see("a test message", rowOf("0/1"));
   await follow("Summary");
