@@ -120,6 +120,11 @@ func planNewGroup(p *Plan, d dice, s *step) {
 }
 
 func createGroup(ctx context.Context, r *run, s *step) error {
+	if r.plan.declaresLate(s.subject) {
+		if err := r.createWithoutSettings(ctx, s.subject); err != nil {
+			return err
+		}
+	}
 	if err := r.admin.createGroup(ctx, s.subject); err != nil {
 		return err
 	}
