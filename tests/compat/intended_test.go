@@ -24,6 +24,15 @@ var intendedBreaks = []intendedBreak{
 	{report: `^admin-auth: is "auto", was "false"`, step: "statistics and profiles need a login"},
 	{report: `^admin-tls: is "auto", was "false"`, step: "an admin port off loopback requires HTTPS"},
 	{report: `^peer-tls: is "auto", was "false"`, step: "a node encrypts its peer links"},
+	{report: `^dlq-retention-ms: is "0", was "259200000"`, step: "Set `dlq_retention_ms` if dead letters should expire"},
+	{ // the first topic is $dlq.workers, and a topic without limits has never had these fields
+		report: `^\w+ GET (/api/v1)?/topics\S* #0(\.topics)?\[0\]\.retention_(ms|unread): missing`,
+		step:   "Set `dlq_retention_ms` if dead letters should expire",
+	},
+	{
+		report: `^follower\S* (metric|series) mortarmq_group_oldest_due_seconds\b.*: missing`,
+		step:   "has no series in the metrics",
+	},
 }
 
 // compareInterface is compare for what programs use. It passes a break that has an upgrade step.
