@@ -290,7 +290,14 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 		if cli == current && broker.level < feature.RedriveToGroup.Level { // such a broker has only that kind
 			st.command = strings.Replace(st.command, "dlq redrive", "dlq redrive --all-groups", 1)
 		}
-		r := d.cli(cli, placeholders.Replace(st.command))
+		command := placeholders.Replace(st.command)
+		r := d.cli(cli, command)
+		if cli.level < broker.level && strings.Contains(st.command, "restore TEMP") { // the backup has the broker's level
+			if r.code != 1 || !strings.Contains(r.stderr, "upgrade mortarmq") {
+				t.Errorf("%s: got %+v, want a refusal of the backup's feature level", name, r)
+			}
+			r = d.cli(broker, command)
+		}
 		if r.code != st.code {
 			release.reportBreak(t, fmt.Sprintf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr))
 		}

@@ -106,8 +106,10 @@ func newPowerCut(t *testing.T, release *version, seed uint64) *powerCut {
 	for _, n := range p.Nodes {
 		n.Config["segment_max_bytes"] = 64 << 10 // a purge and a compaction pass delete segments
 	}
-	p.startAll(current)
+	p.startAll(release) // which sets a feature level that both versions open
 	p.AwaitFeatures()
+	p.stopAll()
+	p.startAll(current)
 	return p
 }
 
