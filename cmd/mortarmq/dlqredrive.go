@@ -19,7 +19,7 @@ import (
 // redriveRow is the result of dlq redrive.
 type redriveRow struct {
 	Redriven uint64 `json:"redriven"`
-	Left     uint64 `json:"left"`   // did not match, or were beyond the limit
+	Left     uint64 `json:"left"`   // did not match, are hidden from the user, or were beyond the limit
 	Failed   uint64 `json:"failed"` // could not be redriven
 }
 
@@ -49,8 +49,8 @@ rerunning it may duplicate up to 256 messages. None are lost.
 With spread topics it covers one replica group after another. An unreachable one is named on standard error,
 and the exit code is 3.
 
-Columns: redriven, left (filtered out or over the limit), failed (for example, the topic was deleted
-or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
+Columns: redriven, left (filtered out, hidden from you or over the limit), failed (for example, the topic
+was deleted or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
 		Example: `  mortarmq dlq redrive billing --dry-run
   mortarmq dlq redrive billing
   mortarmq dlq redrive billing --reason expired --since 24h --limit 100`,

@@ -56,7 +56,7 @@ type Redrive struct {
 // Result counts the dead letters of one run.
 type Result struct {
 	Redriven uint64
-	Left     uint64 // not selected, or beyond the limit
+	Left     uint64 // not selected, hidden from the user, or beyond the limit
 	Failed   uint64
 	// Unknown counts the failed dead letters that timed out and may have been republished anyway.
 	Unknown uint64
@@ -161,7 +161,7 @@ func (r *run) consume(ctx context.Context) (again bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	err = Consume(ctx, k, r.Timeout, func(m *client.Message) error { return r.take(ctx, m) })
+	err = r.takeAll(ctx, k)
 	if again = errors.Is(err, errOutOfOrder); again {
 		err = nil
 	}
@@ -259,9 +259,9 @@ func (r *run) take(ctx context.Context, m *client.Message) error {
 		leave(m)
 		return Skip
 	}
-	if !r.order.admit(m.Sequence) {
+	if err := r.checkOrder(ctx, m.Sequence); err != nil {
 		leave(m)
-		return errOutOfOrder
+		return err
 	}
 	l, err := Decode(m.Topic, client.StoredMessage{Sequence: m.Sequence, Key: m.Key, Value: m.Value, Properties: m.Properties(), ProducerSeq: m.ProducerSeq})
 	if err != nil {
@@ -278,9 +278,7 @@ func (r *run) take(ctx context.Context, m *client.Message) error {
 		r.Warnings.Skipped(l)
 		leave(m)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if uint64(len(r.seen)) >= r.open || r.atLimit() {
+	if r.isComplete() {
 		return Stop
 	}
 	return nil
