@@ -124,10 +124,10 @@ func (s shownNames) areTouchedBy(change string) bool {
 
 func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 	shown, err := findShownNames(fstest.MapFS{
-		"README.md":               {Data: []byte("Call client.Dial, and compare with `protocol.InReadme`.")},
-		"docs/internals/store.md": {Data: []byte("wal.Store")},
-		"examples/main.go":        {Data: []byte("harness.Start()")},
-		"client/dial.go":          {Data: []byte("// See [protocol.Linked].\nvar _ protocol.Frame")},
+		"README.md":              {Data: []byte("Call client.Dial, and compare with `protocol.InReadme`.")},
+		"docs/internals/time.md": {Data: []byte("wal.Store")},
+		"examples/main.go":       {Data: []byte("harness.Start()")},
+		"client/dial.go":         {Data: []byte("// See [protocol.Linked].\nvar _ protocol.Frame")},
 	}, map[string][]string{
 		"./client.Dial":         {"func() (" + module + "/protocol.Error)"},
 		"./client/admin.New":    {"func()"},
