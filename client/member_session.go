@@ -358,6 +358,10 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 			return refusal
 		case protocol.CodeUnknownGroup, protocol.CodeUnknownTopic: // deleted
 			return refusal
+		case protocol.CodeAccessDenied:
+			if op == protocol.OpSub { // the broker has ended the subscription
+				return refusal
+			}
 		default:
 			if refusal.Code.Closes() || link.IsRedirect(refusal) || link.IsFatal(refusal) {
 				return refusal

@@ -50,7 +50,7 @@ func TestSettings_UpdateKeepsWhatSetResets(t *testing.T) {
 	waitDLQ(t, d, "t", "w", 1)
 	do("topics update $dlq.w --retention 30d")
 	do("topics update $dlq.w --retention-unread keep")
-	wantNote(t, d, "--retention was reset from 30d to 3d", "topics", "set", "$dlq.w", "--timeout", "1m")
+	wantNote(t, d, "--retention was reset from 30d to 0 (forever)", "topics", "set", "$dlq.w", "--timeout", "1m")
 
 	noAdmin := &harness.Daemon{ClientAddr: d.ClientAddr, AdminAddr: harness.LastingAddr()}
 	wantNote(t, noAdmin, "reset to their defaults: --durability, --retention-bytes, --retention-unread", "topics", "set", "t", "--retention", "7d")

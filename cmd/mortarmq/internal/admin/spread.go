@@ -91,7 +91,8 @@ func (c Client) wholeTopics(ctx context.Context, sc *Scope,
 		return nil, nil, fmt.Errorf("spread topics are read through the client port: %w", err)
 	}
 	defer broker.Close()
-	all, err := c.Collect(ctx, broker, sc.Cluster, protocol.Stats{Topic: query.Get("topic"), Group: query.Get("group")})
+	request := protocol.Stats{Topic: query.Get("topic"), Group: query.Get("group"), Unsettled: query.Has("unsettled")}
+	all, err := c.Collect(ctx, broker, sc.Cluster, request)
 	if err != nil {
 		return nil, nil, err
 	}

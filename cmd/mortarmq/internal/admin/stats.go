@@ -23,7 +23,15 @@ const (
 // Stats returns the leader's report on a topic and its groups. Either name may be empty to select all. It waits up to
 // --timeout for an election, and fails unless every replica group of a spread topic responds.
 func (c Client) Stats(ctx context.Context, topic string, group string) (*Report, error) {
-	query := statsQuery(topic, group)
+	return c.askAll(ctx, statsQuery(topic, group))
+}
+
+// AllUnsettled is Stats that also lists each partition's unfinished messages.
+func (c Client) AllUnsettled(ctx context.Context, topic, group string) (*Report, error) {
+	return c.askAll(ctx, unsettledQuery(topic, group))
+}
+
+func (c Client) askAll(ctx context.Context, query url.Values) (*Report, error) {
 	s, err := c.askLeader(ctx, query)
 	if err == nil {
 		s, err = c.widen(ctx, s, query)
@@ -41,9 +49,13 @@ func (c Client) LocalStats(ctx context.Context, topic, group string) (*Report, e
 
 // Unsettled is LocalStats that also lists each partition's unfinished messages.
 func (c Client) Unsettled(ctx context.Context, topic string, group string) (*Report, error) {
+	return c.askLeader(ctx, unsettledQuery(topic, group))
+}
+
+func unsettledQuery(topic, group string) url.Values {
 	query := statsQuery(topic, group)
 	query.Set("unsettled", "listed")
-	return c.askLeader(ctx, query)
+	return query
 }
 
 // QuickStats is Stats for a command that can do without the result. It neither waits for an election nor requires every

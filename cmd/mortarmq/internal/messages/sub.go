@@ -259,7 +259,7 @@ func subAsMember(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 	}
 	s := &member{inv: inv, o: o}
 	if o.exitEmpty {
-		s.end, err = findEnd(ctx, inv, o.topic, o.group)
+		s.end, err = findEnd(ctx, inv, c, o.topic, o.group)
 		if err != nil {
 			return err
 		}

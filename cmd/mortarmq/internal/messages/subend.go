@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
@@ -25,6 +26,7 @@ const (
 // broker's ack floors, not on timing, so it does not matter which member acknowledged.
 type endWatch struct {
 	inv          *invocation.Invocation
+	client       *client.Client
 	topic, group string
 	end          []uint64
 	done         chan error // nil when the end is reached
@@ -34,7 +36,7 @@ type endWatch struct {
 }
 
 // findEnd records the topic's current end. The caller starts the watch with begin and ends it with stop.
-func findEnd(ctx context.Context, inv *invocation.Invocation, topic, group string) (*endWatch, error) {
+func findEnd(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic, group string) (*endWatch, error) {
 	if err := admin.New(inv).CheckSameBroker(ctx, topic, group); err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func findEnd(ctx context.Context, inv *invocation.Invocation, topic, group strin
 	case err != nil:
 		return nil, fmt.Errorf("--exit-empty: reading the end of the topic from the admin port: %w", err)
 	}
-	return &endWatch{inv: inv, topic: topic, group: group, end: end, done: make(chan error, 1),
+	return &endWatch{inv: inv, client: c, topic: topic, group: group, end: end, done: make(chan error, 1),
 		poke: make(chan struct{}, 1), cancel: func() {}}, nil
 }
 
@@ -110,7 +112,7 @@ func (w *endWatch) watch(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case err == nil && reached(s, w.topic, w.group, w.end):
+		case err == nil && (reached(s, w.topic, w.group, w.end) || w.onlyHiddenLettersLeft(ctx)):
 			w.done <- nil
 			return
 		case err == nil:
