@@ -143,7 +143,8 @@ func (n *network) connect(a, b *host, i connIndex) {
 	}
 	for _, d := range [][2]*host{{a, b}, {b, a}} {
 		c := n.conn(d[0].id, d[1].id, i)
-		c.up, c.writableAt = true, 0
+		// The queue of the previous connection ended with it, so new frames must not wait behind it.
+		c.up, c.last, c.writableAt = true, 0, 0
 		c.life++
 		if i < firstLogConn {
 			d[0].node.Connected(d[1].id, i.lane())

@@ -58,3 +58,33 @@ func TestShardLinks_ALeaderWithoutAShardsLinksIsReplaced(t *testing.T) {
 		s.slowestOf(t, 300, 200*time.Millisecond)
 	}
 }
+
+// A slow connection from a follower holds up its acknowledgements, so the leader counts it as lagging. It must be able to
+// commit again as soon as they get through, whether the queue drains or ends with its connection.
+func TestShardLinks_AFollowerRecoversFromDelayedAcknowledgements(t *testing.T) {
+	for name, end := range map[string]func(*world, shardLink){
+		"the queue drains":      func(w *world, l shardLink) { w.run(l.conn().last, nil) },
+		"the connection resets": func(_ *world, l shardLink) { l.reset(time.Millisecond) },
+		"the network heals":     func(w *world, _ shardLink) { w.net.heal() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := formedWithLogs(t, 2)
+			w, leader := s.w, s.serving()
+			w.run(w.now+time.Second, nil)
+			a, b := w.followersOf(leader)
+			l := w.net.shardLink(a, leader, 0)
+			l.slowDown(200*time.Millisecond, 3*time.Second)
+			s.slowestOf(t, 600, 5*time.Millisecond)
+			if queued := l.conn().last - w.now; queued < 20*time.Second {
+				t.Fatalf("the acknowledgements are delayed by only %v", queued)
+			}
+
+			end(w, l)
+			w.run(w.now+5*time.Second, nil)
+			b.kill()
+			if slowest := s.slowestOf(t, partitions, 0); slowest > canaryDeadline || s.serving() != leader {
+				t.Errorf("node %d has not caught up: a publish took %v", a.id, slowest)
+			}
+		})
+	}
+}
