@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -95,14 +96,29 @@ func leaderMetrics(t *testing.T) (text string) {
 		}
 		return err
 	})
+	r.do("make a dead letter", func(ctx context.Context) error { return rejectOne(ctx, c, "t") })
 	leader := r.Leader()
 	for _, late := range []string{
 		"mortarmq_topic_retention_wait_seconds", "mortarmq_group_stalled{", "mortarmq_group_limited{",
 		"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full",
+		"mortarmq_dead_letter_disk_bytes{",
 	} {
 		text = r.awaitRoute(leader, "/metrics?latency=*", 200, late)
 	}
 	return text
+}
+
+// rejectOne has a new group give up the topic's first message.
+func rejectOne(ctx context.Context, c *client.Client, topic string) error {
+	k, err := c.NewConsumer(ctx, topic, "rejecting", client.ConsumerOptions{})
+	if err != nil {
+		return err
+	}
+	first := make([]*client.Message, 1)
+	if _, err = k.Receive(ctx, first); err == nil {
+		err = first[0].NackSync(ctx, client.NackOptions{Reason: client.NackReject})
+	}
+	return errors.Join(err, k.Close(ctx))
 }
 
 // submatches returns the first group of each match.

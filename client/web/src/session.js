@@ -5,7 +5,7 @@ import { Outgoing } from "./outgoing.js";
 import { Producer } from "./producer.js";
 import { Subscription } from "./subscription.js";
 import { RETRY, after, sleep } from "./timers.js";
-import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
+import { ACCESS_DENIED, AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, TopicOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Cluster } from "./cluster.js" */
@@ -14,6 +14,16 @@ import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } f
 const FIRST_BACKOFF = 100;
 const LOG_OUTAGE_AFTER = 3000;
 const MAX_BACKOFF = 2000; // below the 3 s for which the broker keeps a disconnected member
+
+/**
+ * Reports whether the broker closed a connection at a dead letter that the user may not see. Rejoining would succeed,
+ * and then stop at the same letter.
+ * @param {Connection} connection
+ * @param {Error} cause
+ */
+function isDeadLetterDenied(connection, cause) {
+  return codeOf(cause) === ACCESS_DENIED && [...connection.subscriptions.values()].some((sub) => sub.topic.name.startsWith("$dlq."));
+}
 
 export class Session {
   /**
@@ -120,6 +130,7 @@ export class Session {
       const old = this.connection;
       old.onerror = (err) => this.onerror(err);
       const cause = await old.closed;
+      if (isDeadLetterDenied(old, cause)) this.end(cause);
       if (this.cause) break;
       queueMicrotask(() => this.ondisconnect?.(cause));
       const stopTimer = after(LOG_OUTAGE_AFTER, () => this.logOutage(cause));

@@ -56,6 +56,7 @@ export const SHARED_GROUP = 0x0058;
 export const GROUP_MISMATCH = 0x2002;
 export const INVALID_SETTINGS_TEXT = "group settings: "; // starts its text if no group can have the settings
 export const UNKNOWN_GROUP = 0x2005;
+export const ACCESS_DENIED = 0x0060;
 export const AUTH_FAILED = 0x0006;
 export const EXPIRED_TEXT = "the token has expired"; // starts the text of that AUTH_FAILED
 export const FENCED_TEXT = "writes are fenced by a final backup"; // only its text identifies that refusal
