@@ -102,6 +102,7 @@ var SHARED_GROUP = 88;
 var GROUP_MISMATCH = 8194;
 var INVALID_SETTINGS_TEXT = "group settings: ";
 var UNKNOWN_GROUP = 8197;
+var ACCESS_DENIED = 96;
 var AUTH_FAILED = 6;
 var EXPIRED_TEXT = "the token has expired";
 var FENCED_TEXT = "writes are fenced by a final backup";
@@ -2556,6 +2557,9 @@ function defaultName() {
 var FIRST_BACKOFF = 100;
 var LOG_OUTAGE_AFTER = 3e3;
 var MAX_BACKOFF = 2e3;
+function isDeadLetterDenied(connection, cause) {
+  return codeOf(cause) === ACCESS_DENIED && [...connection.subscriptions.values()].some((sub) => sub.topic.startsWith("$dlq."));
+}
 var Session = class {
   /**
    * @param {Connection} connection
@@ -2656,6 +2660,7 @@ var Session = class {
       const old = this.connection;
       old.onerror = (err) => this.onerror(err);
       const cause = await old.closed;
+      if (isDeadLetterDenied(old, cause)) this.end(cause);
       if (this.cause) break;
       queueMicrotask(() => this.ondisconnect?.(cause));
       const stopTimer = after(LOG_OUTAGE_AFTER, () => this.logOutage(cause));

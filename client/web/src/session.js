@@ -22,7 +22,7 @@ const MAX_BACKOFF = 2000; // below the 3 s for which the broker keeps a disconne
  * @param {Error} cause
  */
 function isDeadLetterDenied(connection, cause) {
-  return codeOf(cause) === ACCESS_DENIED && [...connection.subscriptions.values()].some((sub) => sub.topic.name.startsWith("$dlq."));
+  return codeOf(cause) === ACCESS_DENIED && [...connection.subscriptions.values()].some((sub) => sub.topic.startsWith("$dlq."));
 }
 
 export class Session {
