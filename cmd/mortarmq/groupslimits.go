@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"encoding/json"
 	"math"
 	"math/big"
 	"regexp"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/client"
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
@@ -22,7 +25,9 @@ type limitFlags struct {
 	inFlight, rate string
 	// implyShared is for groups set, which keeps an omitted --shared. The broker checks the limits before it does that.
 	implyShared bool
-	note        func(format string, args ...any)
+	// implied is set once apply has added --shared.
+	implied bool
+	note    func(format string, args ...any)
 }
 
 func (l *limitFlags) add(inv *invocation.Invocation, f *pflag.FlagSet) {
@@ -54,9 +59,25 @@ func (l *limitFlags) apply(f *pflag.FlagSet, settings *clientadmin.GroupSettings
 		settings.MaxRatePerMinute = &n
 	}
 	if l.implyShared && settings.Shared == nil && (isLimit(settings.MaxInFlight) || isLimit(settings.MaxRatePerMinute)) {
-		settings.Shared = new(true)
+		settings.Shared, l.implied = new(true), true
 	}
 	return nil
+}
+
+// checkImplied keeps a limit from turning a group without settings into a work queue, which cannot be undone.
+func (l *limitFlags) checkImplied(ctx context.Context, c *client.Client, topic, group string) error {
+	if !l.implied {
+		return nil
+	}
+	text, err := c.GroupSettings(ctx, topic, group)
+	if err != nil {
+		return err
+	}
+	var current groupOrder
+	if err := json.Unmarshal(text, &current); err != nil || current.Shared {
+		return err
+	}
+	return exit.Refusedf("group %q is not a work queue, so it has no limits: leave them out, or pass --shared", group)
 }
 
 func isLimit(n *int) bool { return n != nil && *n > 0 }

@@ -352,7 +352,11 @@ Columns: result (set).`,
 		}
 		return replaceSettings(ctx, inv, c.Flags(), groupSettings, topic, args[0],
 			func(ctx context.Context, c *client.Client) error {
-				return groupChangeError(ctx, inv, topic, args[0], c.SetGroup(ctx, topic, args[0], wish))
+				err := settings.limits.checkImplied(ctx, c, topic, args[0])
+				if err == nil {
+					err = c.SetGroup(ctx, topic, args[0], wish)
+				}
+				return groupChangeError(ctx, inv, topic, args[0], err)
 			})
 	})
 	return c

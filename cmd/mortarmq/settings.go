@@ -124,7 +124,7 @@ func replaceSettings(ctx context.Context, inv *invocation.Invocation, f *pflag.F
 	}
 	for _, s := range omitted {
 		if after != nil && before[s.key] != after[s.key] {
-			inv.Note("--%s was reset from %s to %s; %s", s.flag, before[s.key], after[s.key], advice)
+			inv.Note("--%s was reset from %s to %s; %s", s.flag, before[s.key], cmp.Or(after[s.key], "none"), advice)
 		}
 	}
 	return invocation.PrintRow(inv, settingRow{"set"})
