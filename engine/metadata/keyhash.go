@@ -14,9 +14,9 @@ func (s TopicSettings) KeyHashText() string {
 	return s.KeyHash.String()
 }
 
-func (s *TopicSettings) fillKeyHashFromJSON(text string) error {
-	if text != "" && s.KeyHash.UnmarshalText([]byte(text)) != nil {
-		return fmt.Errorf("key_hash is %.32q: use fnv1a or murmur2", text)
+func (s *TopicSettings) fillKeyHashFromJSON(text *string) error {
+	if text != nil && s.KeyHash.UnmarshalText([]byte(*text)) != nil {
+		return fmt.Errorf("key_hash is %.32q: use fnv1a or murmur2", *text)
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ type topicSettingsJSON struct {
 	Import          *importJSON       `json:"import,omitempty"`
 	Index           bool              `json:"index,omitempty"`
 	Kafka           map[string]string `json:"kafka,omitempty"`
-	KeyHash         string            `json:"key_hash,omitempty"`
+	KeyHash         *string           `json:"key_hash,omitempty"`
 	MaxKeyBytes     int               `json:"max_key_bytes,omitempty"`
 	RetentionBytes  uint64            `json:"retention_bytes,omitempty"`
 	RetentionMs     uint64            `json:"retention_ms,omitempty"`
@@ -192,7 +192,9 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 		j.Durability = d.String()
 	}
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
-	j.KeyHash = s.KeyHashText()
+	if text := s.KeyHashText(); text != "" {
+		j.KeyHash = &text
+	}
 	j.compactionJSON, j.Import = s.Compaction.toJSON(), s.Import.toJSON()
 	if s.Retention.Unread {
 		j.RetentionUnread = retentionUnreadDelete

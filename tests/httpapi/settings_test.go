@@ -225,6 +225,8 @@ func TestSettings_ChangeAsStated(t *testing.T) {
 				got = "no"
 			case o.shows(owner) != o.shows(o.with(set)):
 				got = "with another result than at creation"
+			case name == "shared" && !accepts(owner, unset) && !accepts(o.with(settingsBody("lease_ms", "5000")), set):
+				got = "if it has no settings"
 			case !accepts(owner, unset):
 				got = "raise only"
 			case o.shows(owner) != defaults && name != "compact": // a topic remembers that it was compacted

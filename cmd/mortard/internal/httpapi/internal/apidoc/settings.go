@@ -33,6 +33,7 @@ const (
 	fixed        change = "no"
 	raiseOnly    change = "raise only"
 	unlessShared change = "unless shared"
+	ifUndeclared change = "if it has no settings"
 )
 
 var topicSettings = []setting{{
@@ -92,7 +93,7 @@ var topicSettings = []setting{{
 }}
 
 var groupSettings = []setting{{
-	name: "shared", flag: "shared", change: fixed,
+	name: "shared", flag: "shared", change: ifUndeclared,
 	values: booleans, fallback: false,
 	meaning: "Make the group a work queue, whose members take single messages from all partitions. " +
 		"It excludes `broadcast`, `strategy` and `handover_ms`.",
