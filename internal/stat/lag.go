@@ -36,15 +36,13 @@ func LongerLag(a, b *int64) *int64 {
 // LagMs returns the largest LagMs of the partitions, or nil if one is unknown. An unknown start can last as long as its
 // partition is quiet, so it does not hide that another partition is late.
 func (t *KafkaTopic) LagMs() *int64 {
-	longest, startUnknown := new(int64), false
+	longest := new(int64)
 	for i := range t.Partitions {
-		if p := &t.Partitions[i]; p.StartUnknown {
-			startUnknown = true
-		} else {
+		if p := &t.Partitions[i]; !p.StartUnknown {
 			longest = LongerLag(longest, p.LagMs)
 		}
 	}
-	if startUnknown && longest != nil && *longest == 0 {
+	if t.StartUnknown() && longest != nil && *longest == 0 {
 		return nil
 	}
 	return longest
