@@ -39,7 +39,9 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	if out := do("", "trace", "t", "0", "2"); !strings.Contains(out, "dead-letter") {
 		t.Errorf("trace prints %q", out)
 	}
-	wantOutput(t, do("", "dlq", "redrive", "g"), "2\t0\t0\n")
+	_, refusal := runBoth(t, d, 4, "", "dlq", "redrive", "g")
+	wantCount(t, refusal, "no room for the header that names its group", 1)
+	wantOutput(t, do("", "dlq", "redrive", "g", "--all-groups"), "2\t0\t0\n")
 
 	backup, restored := filepath.Join(dir, "backup"), filepath.Join(dir, "restored")
 	do("", "backup", backup)

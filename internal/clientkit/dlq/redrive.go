@@ -309,9 +309,15 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 		r.fail(m, l, err)
 		return nil
 	}
-	future := p.SendAsync(ctx, l.record(r.origins.targetOf(l)))
+	onlyGroup := r.origins.targetOf(l)
+	future := p.SendAsync(ctx, l.record(onlyGroup))
 	r.pending.Go(func() {
-		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // bounded by PublishTimeout
+		_, err := future.Wait(context.WithoutCancel(ctx)) // bounded by PublishTimeout
+		if onlyGroup != "" && errors.Is(err, client.ErrInvalidProperties) {
+			err = fmt.Errorf("dead letter %d has no room for the header that names its group: "+
+				"redrive it to all groups, or export it and publish a smaller message: %w", m.Sequence, err)
+		}
+		if err != nil {
 			r.fail(m, l, err)
 			return
 		}
