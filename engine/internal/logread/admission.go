@@ -4,7 +4,7 @@ const (
 	// defaultMaxWaiting is how many FETCH frames may wait for new messages in one Fetcher. Each takes about
 	// waitingFetchBytes of memory.
 	defaultMaxWaiting = 1 << 19
-	waitingFetchBytes = 640
+	waitingFetchBytes = 704
 	// maxReadyFetches bounds the open FETCH frames that had something to read when they arrived.
 	maxReadyFetches = 1 << 16
 	// reservedFetches is how many fetches a connection may open even if others have exhausted those limits.
