@@ -104,7 +104,7 @@ func TestRedrive_FollowsKeysThatAddedPartitionsHaveMoved(t *testing.T) {
 		r.wantRedrive(topic, admin.RedriveOptions{OnWarning: warn}, admin.RedriveResult{Redriven: keys})
 		r.equal("the warning about "+topic, warned, topic == "pinned")
 
-		reader, err := r.c.NewReader(r.ctx, topic, client.ReaderOptions{})
+		reader, err := r.c.NewReader(r.ctx, topic, client.ReaderOptions{GroupCopies: true})
 		r.ok(err)
 		redriven := map[string]uint16{}
 		for range 3 * keys {

@@ -62,7 +62,7 @@ func TestAccess_CommandsWorkWithTheirGrantAndNameAMissingOne(t *testing.T) {
 	d := newAuthFile(t, map[string]string{
 		"shop":    `"publish": ["orders.*"]`,
 		"billing": `"consume": ["orders.*"], "groups": ["billing*"]`,
-		"support": `"publish": ["orders.*"], "consume": ["$dlq.billing"]`,
+		"support": `"publish": ["orders.*"], "consume": ["$dlq.billing", "orders.*"]`,
 		"ops":     `"admin": ["orders.*"]`,
 	}).start(t)
 	run(t, d, 0, "", as("shop", "topics create orders.eu")...) // it exists

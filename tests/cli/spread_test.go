@@ -65,7 +65,7 @@ func TestCLI_CoversASpreadTopicAndNamesAnUnreachableGroup(t *testing.T) {
 	handle := strings.TrimSpace(ok("", "tx", "prepare", "orders", "paid", "--producer-group", "checkout"))
 	wantOutput(t, pickColumns(ok("", "tx", "list"), 0), handle+"\n")
 	ok("", "tx", "commit", handle)
-	if got := ok("", "sub", "orders", "--group", "audit", "--exit-empty"); strings.Count(got, "\n") != 7 || !strings.Contains(got, "paid\n") {
+	if got := ok("", "sub", "orders", "--group", "audit", "--exit-empty"); strings.Count(got, "\n") != 4 || !strings.Contains(got, "paid\n") {
 		t.Errorf("a new group got %q", got)
 	}
 

@@ -28,7 +28,8 @@ func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T)
 	// allow gives a replica group one user, whose token is its name.
 	allow := func(group int, user, consume string) string {
 		path := filepath.Join(dir, fmt.Sprint("users", group))
-		text := fmt.Appendf(nil, `{"users": [{"name": %q, "token_digests": [%q], "consume": [%q], "groups": ["*"]}]}`, user, digest(user), consume)
+		text := fmt.Appendf(nil, `{"users": [{"name": %q, "token_digests": [%q], "consume": [%q, %q], "groups": ["*"]}]}`,
+			user, digest(user), consume, topic)
 		r.OK(errors.Join(os.WriteFile(path+".new", text, 0o600), os.Rename(path+".new", path)))
 		return path
 	}

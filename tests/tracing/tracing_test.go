@@ -104,7 +104,7 @@ func TestTraceContext_SurvivesEveryPairOfProtocols(t *testing.T) {
 			c.readDeadLetters(s, deadTopic, "readers-"+c.name, dead.failing(0))
 			dead.expect(t, "dead letters", sent, 1)
 
-			_, err = admin.New(s.client).Redrive(s.ctx, group, admin.RedriveOptions{})
+			_, err = admin.New(s.client).Redrive(s.ctx, group, admin.RedriveOptions{AllGroups: c.streams})
 			check(t, err)
 			jobs.expect(t, "redriven messages", sent, deliveries+1)
 		})

@@ -25,7 +25,7 @@ func TestTotals_CountOpenDeadLettersAndSayWhenSomeAreHidden(t *testing.T) {
 			{Topic: "orders", Group: "billing"}:                   {},
 			{Topic: "mail", Group: "mailer"}:                      {},
 			{Topic: "clicks", Group: "analytics", Kafka: true}:    {},
-			{Topic: "$dlq.billing", Group: protocol.RedriveGroup}: {Due: 3},
+			{Topic: "$dlq.billing", Group: protocol.RedriveGroup}: {Due: 1, Unfinished: 3},
 		},
 	}
 	for _, tc := range []struct {

@@ -57,6 +57,7 @@ func New(w io.Writer) *Outlet {
 		o.buffer = &flushedBuffer{file: f}
 	case fs.ModeNamedPipe, fs.ModeSocket:
 		o.buffer, o.pipe = newPipeBuffer(f, kind == fs.ModeSocket), f
+	default: // a terminal has shown what was written to it
 	}
 	return o
 }
