@@ -450,7 +450,7 @@ soak-seeds: ## run the simulator, the models and the cut connections with fresh 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
 	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
 	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200) --stalls
-	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200) --stalls --mix-with d77b4762
+	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200) --stalls --mix-with f8c48190
 	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
 	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 

@@ -181,10 +181,21 @@ async function rescueAnOrder() {
   await confirm("Redrive");
   await see("redriven", rowOf("order-1042"));
   await findKey("orders", "order-1042");
-  await see("2 messages");
+  await see("1 message"); // the copy is only for billing
   await look("find");
-  await main.getByRole("row").last().getByRole("link").click();
+  await openTheCopyOf(await rowOf("order-1042").getByRole("link").getAttribute("href"));
   await see("acknowledged", rowOf("billing"));
+}
+
+/** Opens the page of the first redriven message that follows the linked one in its partition. */
+async function openTheCopyOf(link) {
+  const [, messages, sequence] = link.match(/^#(.*)\/(\d+)$/);
+  for (let from = sequence; ;) {
+    const read = await eventually(`${messages}?from=${from}&limit=1000&group_copies=true`, (p) => p.messages.length > 0);
+    const copy = read.messages.find((m) => m.redriven);
+    if (copy) return page.goto(`http://${admins[node]}/ui/#${messages}/${copy.sequence}`);
+    from = read.next;
+  }
 }
 
 async function manageAGroup() {
