@@ -64,6 +64,7 @@ func TestCancel_ACopyLeavesCancelledJobsOut(t *testing.T) {
 		wantOutput(t, succeed(t, d, "sub t --exit-empty %s", flags), "charge-50\n")
 	}
 	wantOutput(t, succeed(t, d, "sub t --exit-empty --include-cancelled"), "charge-500\ncharge-50\ncharge-5\n")
+	wantCount(t, succeed(t, d, "sub t --exit-empty --include-cancelled --json"), `"cancelled":true`, 2)
 	found := strings.Split(succeed(t, d, "find t --id charge --json"), "\n")
 	if !strings.Contains(found[0], `"cancelled":true`) || strings.Contains(found[1], "cancelled") {
 		t.Errorf("find prints %q", found)

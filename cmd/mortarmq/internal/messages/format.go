@@ -94,10 +94,9 @@ type messageJSON struct {
 	ProducerID  uint64 `json:"producer_id"`
 	ProducerSeq uint64 `json:"producer_seq"`
 	msgjson.Content
-	StoredAt string `json:"stored_at,omitempty"`
-	Redriven bool   `json:"redriven,omitempty"`
-	// Only find prints these.
-	DueAt     string `json:"due_at,omitempty"`
+	StoredAt  string `json:"stored_at,omitempty"`
+	Redriven  bool   `json:"redriven,omitempty"`
+	DueAt     string `json:"due_at,omitempty"` // only find prints it
 	Cancelled bool   `json:"cancelled,omitempty"`
 }
 
@@ -106,7 +105,6 @@ func formatJSON(dst []byte, m *received) []byte { return jsonOf(m).appendLine(ds
 // formatFoundJSON is formatJSON for find.
 func formatFoundJSON(dst []byte, m *received) []byte {
 	j := jsonOf(m)
-	j.Cancelled = m.Cancelled
 	if m.Delay > 0 {
 		j.DueAt = msgjson.Time(m.StoredAt.Add(m.Delay))
 	}
@@ -117,7 +115,7 @@ func jsonOf(m *received) messageJSON {
 	j := messageJSON{Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence, Attempt: m.Attempt,
 		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
 		Content: msgjson.ContentOf(m.Key, m.Value, m.Properties)}
-	j.StoredAt, j.Redriven = msgjson.Time(m.StoredAt), m.Redriven
+	j.StoredAt, j.Redriven, j.Cancelled = msgjson.Time(m.StoredAt), m.Redriven, m.Cancelled
 	return j
 }
 

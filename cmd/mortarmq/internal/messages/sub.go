@@ -141,7 +141,7 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 	f.StringVarP(&o.format, "format", "f", "value", "output format: value, json or a template")
 	f.IntVarP(&o.partition, "partition", "p", -1, "read only this partition; not with --group or --exec")
 	f.BoolVar(&o.includeCancelled, "include-cancelled", false,
-		"also print cancelled messages, whose copies would run; not with --group or --exec")
+		"also print cancelled messages, which only --json marks; not with --group or --exec")
 	f.Bool("skip-cancelled", false, "has no effect, because cancelled messages are left out by default")
 	c.MarkFlagsMutuallyExclusive("include-cancelled", "skip-cancelled")
 	o.exec.add(f)

@@ -44,9 +44,9 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 		inv.Hint("reading topic %q without a group; press Ctrl-C to stop", o.topic)
 	}
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
+	set := cancelled.Of(r)
+	defer set.Close()
 	if !o.includeCancelled {
-		set := cancelled.Of(r)
-		defer set.Close()
 		due.isCancelled = set.Has
 	}
 	if o.last > 0 {
@@ -58,6 +58,9 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 	}
 	for n := uint64(0); o.count == 0 || n < o.count; n++ {
 		m, err := due.next(ctx)
+		if err == nil && o.includeCancelled {
+			m.Cancelled, err = set.Has(ctx, m.Partition, m.Sequence)
+		}
 		if errors.Is(err, io.EOF) || ctx.Err() != nil {
 			break
 		}
