@@ -283,7 +283,8 @@ func TestInteropImport_AnOddTopicDoesNotStopTheOthers(t *testing.T) {
 	awaitImportLog(t, importer, "caught up")
 	p.expect(0, "finish", noWatch)
 
-	check(t, p.mortar.client().ProduceSync(p.ctx, &kgo.Record{Topic: "keyed"},
+	p.target.cli("pub", "keyed", "keyless") // which the Kafka port would refuse
+	check(t, p.mortar.client().ProduceSync(p.ctx,
 		&kgo.Record{Topic: "keyed", Key: []byte("k"), Value: []byte("v")}, &kgo.Record{Topic: "sound"},
 		&kgo.Record{Topic: "recent", Timestamp: time.Now().Add(-2 * time.Hour)}).FirstErr())
 	p.mortar.commit("readers", "sound", 11)
