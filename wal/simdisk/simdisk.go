@@ -530,8 +530,10 @@ func (f *pendingOp) read(sectorBytes int) {
 	}
 }
 
+// exceedsCapacity reports whether the disk lacks space for more bytes. An operation that needs none always fits, even
+// if the disk is over its capacity, as it can be after a power cut has brought removed files back.
 func (d *Disk) exceedsCapacity(more int64) bool {
-	return d.opts.CapacityBytes > 0 && d.usedBytes+more > d.opts.CapacityBytes
+	return more > 0 && d.opts.CapacityBytes > 0 && d.usedBytes+more > d.opts.CapacityBytes
 }
 
 func (d *Disk) allocate(n *inode, off, size int64) error {

@@ -278,6 +278,19 @@ func TestDisk_CapacityIsEnforcedAndGivenBack(t *testing.T) {
 	}
 }
 
+func TestDisk_OverCapacityRefusesOnlyNewBlocks(t *testing.T) {
+	u := newUser(t, Options{})
+	fd := u.create("a")
+	u.do(ring.Op{Kind: ring.Write, FD: fd, Buf: fill('x', 8192)})
+	u.d.SetCapacity(4096)
+	if _, err := u.try(ring.Op{Kind: ring.Write, FD: fd, Buf: fill('y', 8192)}); err != nil {
+		t.Errorf("a write over existing blocks: %v", err)
+	}
+	if _, err := u.try(ring.Op{Kind: ring.Write, FD: fd, Off: 8192, Buf: fill('y', 4096)}); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("a write of a new block: %v", err)
+	}
+}
+
 func TestDisk_FlushedZerosKeepTheirBlocks(t *testing.T) {
 	u := newUser(t, Options{})
 	fd := u.create("a")
