@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -77,10 +78,11 @@ type applier struct {
 
 func (a *applier) applyAll(ctx context.Context, topics []declaredTopic) error {
 	for _, t := range topics {
-		created, err := a.applyTopic(ctx, t)
+		created, grows, err := a.applyTopic(ctx, t)
 		if err != nil {
 			return fmt.Errorf("topics.%s: %w", t.name, a.inv.BrokerError(err))
 		}
+		topicRow := len(a.done)
 		a.record(created, t.name, "")
 		for _, g := range t.groups {
 			created, err := a.applyGroup(ctx, t.name, g)
@@ -88,6 +90,14 @@ func (a *applier) applyAll(ctx context.Context, topics []declaredTopic) error {
 				return fmt.Errorf("topics.%s.groups.%s: %w", t.name, g.name, settingsError(a.inv, err))
 			}
 			a.record(created, t.name, g.name)
+		}
+		if !grows {
+			continue
+		}
+		// Partitions come last, so that the broker knows which groups are ordered.
+		if err := a.addPartitions(ctx, t); err != nil {
+			a.done = slices.Delete(a.done, topicRow, topicRow+1)
+			return fmt.Errorf("topics.%s: %w", t.name, a.inv.BrokerError(err))
 		}
 	}
 	return nil
@@ -101,37 +111,42 @@ func (a *applier) record(created bool, topic, group string) {
 	a.done = append(a.done, row)
 }
 
-func (a *applier) applyTopic(ctx context.Context, t declaredTopic) (created bool, err error) {
+// applyTopic creates a topic or changes its settings. grows reports that it still needs addPartitions.
+func (a *applier) applyTopic(ctx context.Context, t declaredTopic) (created, grows bool, err error) {
 	ctx, cancel := a.inv.RequestContext(ctx)
 	defer cancel()
 	settings, err := t.settings.json()
 	if err != nil {
-		return false, err
+		return false, false, err
 	}
 	existing, err := a.broker.Lookup(ctx, t.name)
 	if errors.Is(err, client.ErrUnknownTopic) {
 		_, err = a.broker.Declare(ctx, t.name, client.DeclareOptions{Partitions: t.partitions, Settings: settings})
-		return true, err
+		return true, false, err
 	}
 	if err != nil {
-		return false, err
+		return false, false, err
 	}
 	if t.partitions != 0 && t.partitions < existing.Partitions {
-		return false, exit.Refusedf("partitions is %d, but the topic has %d, which cannot be lowered",
+		return false, false, exit.Refusedf("partitions is %d, but the topic has %d, which cannot be lowered",
 			t.partitions, existing.Partitions)
 	}
 	if settings != nil {
 		if err := refuseRemoval(ctx, a.broker, t, settings); err != nil {
-			return false, err
+			return false, false, err
 		}
 		if err := changeTopic(ctx, a.inv, a.broker, t.name, settings, t.kafka, a.broker.UpdateTopic); err != nil {
-			return false, err
+			return false, false, err
 		}
 	}
-	if t.partitions > existing.Partitions {
-		_, err = a.broker.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{})
-	}
-	return false, err
+	return false, t.partitions > existing.Partitions, nil
+}
+
+func (a *applier) addPartitions(ctx context.Context, t declaredTopic) error {
+	ctx, cancel := a.inv.RequestContext(ctx)
+	defer cancel()
+	_, err := a.broker.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{})
+	return err
 }
 
 func (a *applier) applyGroup(ctx context.Context, topic string, g declaredGroup) (created bool, err error) {

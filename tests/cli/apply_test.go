@@ -15,6 +15,21 @@ func declarations(t *testing.T, topics string) string {
 	return path
 }
 
+func TestApply_AddsNoPartitionsUnderTheBacklogOfAGroupThatItOrders(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	succeed(t, d, "topics create t --partitions 1")
+	succeed(t, d, "sub t --group w --exit-empty")
+	succeed(t, d, "pub t first --key k")
+	file := declarations(t, `"t": {"partitions": 4, "groups": {"w": {"shared": true, "ordered": true}}}`)
+	out, refusal := runBoth(t, d, 4, "", "apply", file)
+	wantOutput(t, out, "applied\tt\tw\n")
+	wantCount(t, refusal, "wait until the group has finished them", 1)
+	wantOutput(t, succeed(t, d, "sub t --group w --exit-empty"), "first\n")
+	succeed(t, d, "apply %s", file)
+	wantLines(t, succeed(t, d, "topics describe t"), "partitions\t4")
+}
+
 func TestApply_CreatesUpdatesAndDeletesNothing(t *testing.T) {
 	t.Parallel()
 	d := start(t)
