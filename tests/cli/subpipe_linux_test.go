@@ -78,6 +78,17 @@ func TestSubPipe_HeadEndsAnOrdinaryTopicAndLeavesTheRest(t *testing.T) {
 	}
 }
 
+func TestSubPipe_HeadEndsAQuietTopic(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "only\n")
+	wantOutput(t, subInto(t, d, "", "| head -n 1"), "only\n")
+	reader := launch(t, d, "sub", "t")
+	harness.Check(t, reader.stdout.Close())
+	if code, said := reader.end(t); code == 0 || said != "" {
+		t.Errorf("without a group it exits with %d and says %q", code, said)
+	}
+}
+
 func TestSubFile_OnlyWhatIsStoredIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, numbered(1, 1000), "--shared")

@@ -177,7 +177,10 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		if err := o.queue.check(f, &o); err != nil {
 			return err
 		}
-		return sub(ctx, inv, &o)
+		if o.exitEmpty || o.count > 0 || o.exec.command != "" {
+			return sub(ctx, inv, &o)
+		}
+		return whileOutputIsRead(ctx, inv.Stdout, func(ctx context.Context) error { return sub(ctx, inv, &o) })
 	})
 	return c
 }
