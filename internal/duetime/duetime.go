@@ -10,14 +10,18 @@ import (
 )
 
 var (
+	errDuration     = errors.New("that looks like a duration, not a time: add the current time in Unix milliseconds")
 	errSeconds      = errors.New("that looks like Unix seconds, not milliseconds: multiply it by 1000")
 	errMicroseconds = errors.New("that looks like Unix microseconds, not milliseconds: divide it by 1000")
 	errNanoseconds  = errors.New("that looks like Unix nanoseconds, not milliseconds: divide it by 1000000")
 )
 
-// CheckUnit returns an error if ms, which should be in Unix milliseconds, is a time from 2001 to 2286 in another unit.
+// CheckUnit returns an error if ms, which should be in Unix milliseconds, is a time from 2001 to 2286 in another unit,
+// or a duration of at least a second.
 func CheckUnit(ms uint64) error {
 	switch {
+	case 1e3 <= ms && ms < 1e9:
+		return errDuration
 	case 1e9 <= ms && ms < 1e10:
 		return errSeconds
 	case 1e15 <= ms && ms < 1e16:

@@ -166,6 +166,7 @@ func TestDelay_ARefusalNamesTheRecordAndTheHeader(t *testing.T) {
 	}
 	refuse("t", "40 days", header(batch.DelayHeader, int64(protocol.MaxDelayMs)+1))
 	refuse("t", "40 days", header(batch.DeliverAtHeader, tooLate))
+	refuse("t", "a duration", header(batch.DeliverAtHeader, tenMinutesMs))
 	refuse("t", batch.DeliverAtHeader, header(batch.DelayHeader, 1), header(batch.DeliverAtHeader, 1))
 	due := time.Now().Add(time.Hour)
 	for _, name := range []string{batch.DeliverAtHeader, batch.DueHeader} {

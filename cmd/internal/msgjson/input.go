@@ -200,6 +200,9 @@ func (m *Message) fill(in *NewMessage) (err error) {
 	if err != nil {
 		return err
 	}
+	if !absent(in.DueAt) && m.DeliverAt.IsZero() {
+		return errors.New(`"due_at" is empty: give it a time, or leave it out`)
+	}
 	if m.Delay != 0 && !m.DeliverAt.IsZero() {
 		return errors.New(`the object has both "delay_ms" and "due_at": keep one`)
 	}

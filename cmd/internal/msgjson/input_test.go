@@ -89,7 +89,7 @@ func TestDecode_RefusesWhatIsAmbiguous(t *testing.T) {
 		`"Value":"b"`: "twice", `"delay_ms":60000,"delay_ms":0`: "twice",
 		`"delay":5`: `"delay" is unknown: ` + DelayAdvice, `"delayMs":5`: DelayAdvice, `"deliver_at":5`: DelayAdvice,
 		`"kye":1`: `did you mean "key"`, `"priority":1`: "use key, ", `"headers":[{"name":"h","valeu":1}]`: `mean "value"`,
-		`"due_at":60000`: "seconds or milliseconds", `"due_at":1769860800,"delay_ms":1`: "both",
+		`"due_at":""`: "is empty", `"due_at":60000`: "seconds or milliseconds", `"due_at":1769860800,"delay_ms":1`: "both",
 		`"cancelled":true`: "its copy would run", `"truncated":true`: "cut short",
 		`"headers":{"mortarmq-delay-ms":5}`: "only Kafka",
 	} {
