@@ -49,7 +49,11 @@ func TestGrowth_OpenClientsFollow(t *testing.T) {
 
 	// The clients learn of the first change by asking, and of the second when they reconnect.
 	for _, count := range []uint16{3, 40} {
-		_, err := c.GrowTopic(ctx, "t", count, client.GrowOptions{})
+		var err error
+		await.True(t, "the ordered group's last ACK is committed", func() bool {
+			_, err = c.GrowTopic(ctx, "t", count, client.GrowOptions{})
+			return !errors.Is(err, protocol.CodeKeysInUse)
+		})
 		harness.Check(t, err)
 		if count == 40 {
 			d.Restart()

@@ -68,7 +68,8 @@ func TestSettings_NameTheFlagsOfTheCommandLine(t *testing.T) {
 				continue
 			}
 			create, update := has(kind+" create", s.flag), has(kind+" update", s.flag)
-			if !create || update != (s.change != fixed) {
+			byUpdate := s.change != fixed && s.change != ifUndeclared // create also declares an existing group
+			if !create || update != byUpdate {
 				t.Errorf("--%s (can change: %s) is in create: %t, in update: %t", s.flag, s.change, create, update)
 			}
 		}
