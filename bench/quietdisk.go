@@ -19,7 +19,7 @@ const (
 	quietBusy   = quietWindow / 5
 )
 
-// isRemovalDir recognizes the directories that exist while mortard removes files (docs/reference/formats.md).
+// isRemovalDir recognizes the directories that exist while mortard removes files (docs/internals/formats.md).
 func isRemovalDir(name string) bool {
 	return strings.HasPrefix(name, ".deleted-") || strings.HasPrefix(name, ".trash-")
 }

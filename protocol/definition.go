@@ -21,7 +21,7 @@ const (
 )
 
 // Definition is DEFINITION, which needs FeatureDefinitions. It reads or writes a share's copy of its spread topic's
-// definition. The OK result is JSON; docs/reference/protocol-routes.md describes it.
+// definition. The OK result is JSON; docs/reference/protocol.md#routes describes it.
 //
 //	scope u8 | topic_len u8 | topic | group_len u8 | group | write_len u32 | write
 type Definition struct {

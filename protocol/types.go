@@ -68,7 +68,7 @@ const (
 	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
 	DeclareFlagDescribe    uint16 = 1 << 7  // with LOOKUP: the result is a DescribeResult
 	DeclareFlagGrow        uint16 = 1 << 8  // raise the topic's partition count; the result is a GrowResult
-	DeclareFlagForce       uint16 = 1 << 9  // with GROW or GROUP: see docs/reference/protocol-resizing.md
+	DeclareFlagForce       uint16 = 1 << 9  // with GROW or GROUP: see docs/reference/protocol.md#changing-topics-and-groups
 	DeclareFlagBounds      uint16 = 1 << 10 // with PURGE: only below Declare.Bounds; the result is a BoundedPurgeResult
 	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE, GROW or FINALIZE: report the result, and change nothing
 	DeclareFlagPurge       uint16 = 1 << 12 // remove all messages of the topic; the result is a PurgeResult

@@ -1,4 +1,4 @@
-# docs/reference/helm.md explains these values.
+# docs/reference/manifests.md#the-helm-chart explains these values.
 
 # Required, as in registry.example/mortarmq:v0.10.0.
 image: ""

@@ -9,7 +9,7 @@ import (
 )
 
 func TestReferenceCauses(t *testing.T) {
-	const path = "docs/reference/waits.md"
+	const path = "docs/reference/monitoring.md"
 	page, err := os.ReadFile(doctest.Root(t) + "/" + path)
 	if err != nil {
 		t.Fatal(err)

@@ -70,7 +70,7 @@ func TestDiagnose_ExplainsAWaitLikeItsStall(t *testing.T) {
 }
 
 func TestWaitRules_AreInTheReference(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/waits.md")
+	page, err := os.ReadFile("../../../docs/reference/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}

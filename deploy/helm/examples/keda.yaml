@@ -1,5 +1,5 @@
 # Scales the Deployment billing on the work queue of values.yaml, in the namespace mortarmq.
-# See docs/reference/helm.md#scale-workers.
+# See docs/reference/manifests.md#scale-workers.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:

@@ -53,7 +53,7 @@ it as the volumes do.
   {{- end }}
   {{- range $key, $value := $layout }}
     {{- if and (hasKey $installed $key) (ne (get $installed $key) $value) }}
-      {{- fail (printf "%s is %s, but was %s: keep that, change it with a restore (docs/reference/helm.md#restore), or uninstall and delete the claims with all their data"
+      {{- fail (printf "%s is %s, but was %s: keep that, change it with a restore (docs/reference/manifests.md#restore), or uninstall and delete the claims with all their data"
         (trimPrefix "mortarmq.dev/" $key) ($value | default "empty") (get $installed $key | default "empty")) }}
     {{- end }}
   {{- end }}
