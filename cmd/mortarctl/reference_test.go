@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -9,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
-	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
 
@@ -23,25 +21,11 @@ func clearEnvironment(t *testing.T) {
 }
 
 func TestReferenceMortarctl(t *testing.T) {
-	clearEnvironment(t)
-	commands := clitest.Documented(new(app).root())
-	var b strings.Builder
-	b.WriteString("# mortarctl reference\n\n<!-- Generated from cmd/mortarctl by `make docs`. Do not edit. -->\n\n" +
-		"[Scale out](../operating/scale-out.md) explains the commands. The flags of [`mortarctl`](#mortarctl) apply to all of them.\n\n" +
-		doctest.Header("Command", "Purpose"))
-	for _, c := range commands[1:] {
-		path := c.CommandPath()
-		b.WriteString(doctest.Row(fmt.Sprintf("[`%s`](#%s)", strings.TrimPrefix(path, "mortarctl "), strings.ReplaceAll(path, " ", "-")), c.Short))
-	}
-	b.WriteString("\n## Exit codes\n\n" + doctest.Header("Code", "Meaning"))
-	for code, meaning := range exitMeanings {
-		b.WriteString(doctest.Row(fmt.Sprint(code), meaning))
-	}
-	b.WriteString(metricsReference())
-	for _, c := range commands {
-		clitest.WriteReference(&b, c, exit.Help(exitMeanings))
-	}
-	doctest.Check(t, "docs/reference/mortarctl.md", b.String())
+	page := "# mortarctl commands\n\n<!-- Generated from cmd/mortarctl by `make docs`. Do not edit. -->\n\n" +
+		"[Scale out](../operating/scale-out.md) shows how to use the commands. `mortarctl COMMAND --help` describes each one,\n" +
+		"and `mortarctl --help` has the connection flags and the exit codes.\n\n" +
+		clitest.Index(new(app).root()) + metricsReference()
+	doctest.Check(t, "docs/reference/mortarctl.md", page)
 }
 
 func TestHelp_EveryCommandHasExamplesThatParse(t *testing.T) {

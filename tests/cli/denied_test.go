@@ -129,7 +129,7 @@ func TestDenied_TheTableHasEveryCommand(t *testing.T) {
 	for _, d := range denials {
 		covered[d.command] = true
 	}
-	for _, m := range regexp.MustCompile(`(?m)^## mortarmq (.+)`).FindAllStringSubmatch(string(reference), -1) {
+	for _, m := range regexp.MustCompile("(?m)^[|] `mortarmq (.+?)`").FindAllStringSubmatch(string(reference), -1) {
 		if !covered[m[1]] {
 			t.Errorf("add %q to denials, with a user who lacks its grant, or to offlineCommands", m[1])
 		}

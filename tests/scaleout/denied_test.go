@@ -104,7 +104,11 @@ func TestInteropScaleOut_DeniedCommandsNameThePermissionAndFail(t *testing.T) {
 func checkEveryCommandIsDenied(t *testing.T) {
 	reference, err := os.ReadFile(filepath.Join(doctest.Root(t), "docs/reference/mortarctl.md"))
 	harness.Check(t, err)
-	for _, m := range regexp.MustCompile(`(?m)^## mortarctl (.+)`).FindAllStringSubmatch(string(reference), -1) {
+	commands := regexp.MustCompile("(?m)^[|] `mortarctl (.+?)`").FindAllStringSubmatch(string(reference), -1)
+	if len(commands) == 0 {
+		t.Fatal("the reference lists no commands")
+	}
+	for _, m := range commands {
 		if m[1] != "run" && !slices.ContainsFunc(denials, func(d denial) bool { return d.command == m[1] }) {
 			t.Errorf("add %q to denials", m[1])
 		}

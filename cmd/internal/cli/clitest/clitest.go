@@ -1,16 +1,13 @@
-// Package clitest renders the reference page of a command line and checks its help texts.
+// Package clitest renders the index of a command line and checks its help texts.
 package clitest
 
 import (
 	"errors"
-	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
@@ -26,52 +23,13 @@ func Documented(c *cobra.Command) (all []*cobra.Command) {
 	return all
 }
 
-// helpCode matches what Markdown should show as code: quoted commands, flags and patterns.
-var helpCode = regexp.MustCompile(`\B'[^'\n]+'\B|--format (json|value)|--[a-z][a-z0-9=-]*|[a-z.]+\*`)
-
-func markdown(text string) string {
-	return helpCode.ReplaceAllStringFunc(text, func(s string) string { return "`" + strings.Trim(s, "'") + "`" })
-}
-
-// WriteReference writes the section of the reference page for c. It omits footer from the end of the description.
-func WriteReference(b *strings.Builder, c *cobra.Command, footer string) {
-	fmt.Fprintf(b, "\n## %s\n\n`%s`\n", c.CommandPath(), c.UseLine())
-	if others := aliasesOf(c); len(others) > 0 {
-		fmt.Fprintf(b, "\nAliases: %s.\n", strings.Join(others, "; "))
+// Index returns a Markdown table with the purpose of each command below root.
+func Index(root *cobra.Command) string {
+	table := doctest.Header("Command", "Purpose")
+	for _, c := range Documented(root)[1:] {
+		table += doctest.Row("`"+c.CommandPath()+"`", c.Short)
 	}
-	for paragraph := range strings.SplitSeq(strings.TrimSuffix(c.Long, footer), "\n\n") {
-		if strings.HasPrefix(paragraph, " ") {
-			fmt.Fprintf(b, "\n```text\n%s\n```\n", paragraph)
-		} else {
-			fmt.Fprintf(b, "\n%s\n", markdown(paragraph))
-		}
-	}
-	if c.HasAvailableLocalFlags() {
-		b.WriteString("\n" + doctest.Header("Flag", "Description"))
-	}
-	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		kind, usage := pflag.UnquoteUsage(f)
-		if !slices.Contains([]string{"", "0", "-1", "false", "[]"}, f.DefValue) {
-			usage += " (default: '" + f.DefValue + "')"
-		}
-		name := "`" + strings.TrimSpace("--"+f.Name+" "+kind) + "`"
-		if f.Shorthand != "" {
-			name += ", `-" + f.Shorthand + "`"
-		}
-		b.WriteString(doctest.Row(name, markdown(usage)))
-	})
-	fmt.Fprintf(b, "\n```sh%s\n```\n", strings.ReplaceAll("\n"+c.Example, "\n  ", "\n"))
-}
-
-// aliasesOf describes the aliases of each word in the path of c.
-func aliasesOf(c *cobra.Command) (list []string) {
-	if c.HasParent() {
-		list = aliasesOf(c.Parent())
-	}
-	if len(c.Aliases) > 0 {
-		list = append(list, "`"+strings.Join(c.Aliases, "` or `")+"` for `"+c.Name()+"`")
-	}
-	return list
+	return table
 }
 
 // CheckExamples fails the test unless every command has a description and examples that parse.

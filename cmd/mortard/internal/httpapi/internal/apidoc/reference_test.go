@@ -3,7 +3,6 @@ package apidoc
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -43,35 +42,4 @@ func code(text string) string {
 		return ""
 	}
 	return "`" + text + "`"
-}
-
-// The command line is another program, so this reads its generated reference.
-func TestSettings_NameTheFlagsOfTheCommandLine(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(doctest.Root(t), "docs/reference/cli.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	has := func(command, flag string) bool {
-		_, section, _ := strings.Cut(string(page), "\n## mortarmq "+command+"\n")
-		section, _, _ = strings.Cut(section, "\n## ")
-		for line := range strings.Lines(section) {
-			cell, _, _ := strings.Cut(line, " | ")
-			if strings.HasPrefix(cell, "| ") && strings.Contains(strings.ReplaceAll(cell, "`", " "), " --"+flag+" ") {
-				return true
-			}
-		}
-		return false
-	}
-	for kind, settings := range map[string][]setting{"topics": topicSettings, "groups": groupSettings} {
-		for _, s := range settings {
-			if s.flag == "" {
-				continue
-			}
-			create, update := has(kind+" create", s.flag), has(kind+" update", s.flag)
-			byUpdate := s.change != fixed && s.change != ifUndeclared // create also declares an existing group
-			if !create || update != byUpdate {
-				t.Errorf("--%s (can change: %s) is in create: %t, in update: %t", s.flag, s.change, create, update)
-			}
-		}
-	}
 }
