@@ -191,7 +191,7 @@ func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
 		{Workload: "find", Variant: "index", System: mortardName, Size: findSize, Round: 1, MsgsPerSec: 1},
 	}
 	// The index has no row, because the run lacks the figure without it.
-	wantAll(t, updated(t, "performance.md", readText(t, "../docs/reference/performance.md"), samples),
+	wantAll(t, updated(t, "performance.md", pageWith("features", "machine"), samples),
 		"Commit `abc`", "-:|\n| Grants | Publish 100 B, k/s | 190 | 200 |\n\n")
 }
 

@@ -129,7 +129,7 @@ var settings = []setting{
 			"which is also the default if lease_ms is below 400"},
 	{"lease_ms", "four heartbeats to 1h", func(c *Config) any { return &c.LeaseMs },
 		"time without a lease renewal before another node may lead, and so roughly the failover time; " +
-			"change it in a rolling restart, once no node runs 0.8.0 or older"},
+			"change it in a rolling restart"},
 	{"quorum_timeout_ms", "1ms to 1h", func(c *Config) any { return &c.QuorumTimeoutMs },
 		"how long a publish waits for a quorum before the cluster becomes read-only (0x6002)"},
 	{"follower_soft_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerSoftGapMs },
