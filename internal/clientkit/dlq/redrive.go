@@ -88,12 +88,13 @@ type run struct {
 	selected   uint64
 	order      sequencer
 
-	pending sync.WaitGroup // publishes and acknowledgements in flight, which use the fields below
-	mu      sync.Mutex
-	seen    map[uint64]stage   // by sequence; a dead letter can be delivered more than once
-	unacked int                // dead letters at stageStored
-	failed  map[sourceKey]bool // keys whose later dead letters must not overtake a failed one
-	result  Result
+	pending  sync.WaitGroup // publishes and acknowledgements in flight, which use the fields below
+	mu       sync.Mutex
+	seen     map[uint64]stage   // by sequence; a dead letter can be delivered more than once
+	unacked  int                // dead letters at stageStored
+	ackQueue []*client.Message  // those whose ACKs are yet to be sent
+	failed   map[sourceKey]bool // keys whose later dead letters must not overtake a failed one
+	result   Result
 }
 
 // Run redrives the selected dead letters that the topic has now.
@@ -310,9 +311,8 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 		return nil
 	}
 	onlyGroup := r.origins.targetOf(l)
-	future := p.SendAsync(ctx, l.record(onlyGroup))
-	r.pending.Go(func() {
-		_, err := future.Wait(context.WithoutCancel(ctx)) // bounded by PublishTimeout
+	done := func(_ client.Result, err error) {
+		defer r.pending.Done()
 		if onlyGroup != "" && errors.Is(err, client.ErrInvalidProperties) {
 			err = fmt.Errorf("dead letter %d has no room for the header that names its group: "+
 				"redrive it to all groups, or export it and publish a smaller message: %w", m.Sequence, err)
@@ -322,37 +322,61 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 			return
 		}
 		r.mu.Lock()
+		defer r.mu.Unlock()
 		r.seen[m.Sequence] = stageStored
 		r.result.Redriven++
 		r.unacked++
-		r.mu.Unlock()
-		r.ack(ctx, m)
-	})
+		r.queueAck(ctx, m)
+	}
+	r.pending.Add(1) // until done is called, which PublishTimeout bounds
+	if err := p.SendFunc(ctx, l.record(onlyGroup), done); err != nil {
+		done(client.Result{}, err)
+	}
 	return nil
 }
 
 // ackAgain acknowledges a dead letter that was redelivered although its message is stored. It reports false for any
 // other letter.
 func (r *run) ackAgain(ctx context.Context, m *client.Message) bool {
-	if r.stageOf(m) < stageStored {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.seen[m.Sequence] < stageStored {
 		return false
 	}
-	r.pending.Go(func() { r.ack(ctx, m) })
+	r.queueAck(ctx, m)
 	return true
 }
 
-// ack acknowledges a dead letter. If that fails, settle finds out whether it was committed.
-func (r *run) ack(ctx context.Context, m *client.Message) {
+// queueAck has a dead letter acknowledged at once, with any others that are queued by then. No batch waits for an
+// earlier one. The caller holds r.mu.
+func (r *run) queueAck(ctx context.Context, m *client.Message) {
+	r.ackQueue = append(r.ackQueue, m)
+	if len(r.ackQueue) == 1 {
+		r.pending.Go(func() { r.ackQueued(ctx) })
+	}
+}
+
+// ackQueued acknowledges the queued dead letters. If that fails, settle finds out which ACKs were committed.
+func (r *run) ackQueued(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.Timeout)
 	defer cancel()
-	if m.AckSync(ctx) != nil {
+	r.mu.Lock()
+	letters := r.ackQueue
+	r.ackQueue = nil
+	r.mu.Unlock()
+
+	var acks client.AckBatch
+	acks.Ack(letters...)
+	if acks.Wait(ctx) != nil {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.seen[m.Sequence] == stageStored {
-		r.seen[m.Sequence] = stageDone
-		r.unacked--
+	for _, m := range letters {
+		if r.seen[m.Sequence] == stageStored {
+			r.seen[m.Sequence] = stageDone
+			r.unacked--
+		}
 	}
 }
 
