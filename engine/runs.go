@@ -26,7 +26,7 @@ const (
 // configureRunFiles enables run files in the given wal.OpenOptions. It does nothing if the segment size, the memory or
 // the open file limit is too small. Run files let large records be written once, instead of to both journal and
 // segment. Their descriptors are subtracted from the store's limit. See
-// docs/internals/run-files.md.
+// docs/internals/storage.md#run-files.
 func (o *Options) configureRunFiles(open *wal.OpenOptions) {
 	r := wal.RunOptions{
 		WindowBytes: min(o.MemoryBytes/4, maxRunFileWindowBytes),

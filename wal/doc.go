@@ -57,7 +57,7 @@
 // round.
 //
 // A split round has some of its records in run files, run-<number>.mmr, and holds only their locations; see
-// docs/internals/run-files.md.
+// docs/internals/storage.md#run-files.
 //
 // The mark file, mark, records the newest durable round whenever the journal becomes idle. It has two slots of 4096
 // bytes, which are written alternately, chosen by the lowest bit of the generation:

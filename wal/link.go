@@ -29,7 +29,7 @@ const maxRunWindowWait = journal.WindowAge + journal.WindowAge/4
 const runWindowPollInterval = journal.WindowAge / 8
 
 // runFileLinker turns the journal's finished run files into segments by hard links, so that their records need not be
-// copied; see docs/internals/run-files.md. All other records are written back as usual.
+// copied; see docs/internals/storage.md#run-files. All other records are written back as usual.
 type runFileLinker struct {
 	s *Store
 	// window is the newest round's window of run files, or nil. lastPointBeforeWindow is the last round before it, and

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// mutants break the rules of docs/internals/run-files.md, and others of storage. Each names its
+// mutants break the rules of docs/internals/storage.md#run-files, and others of storage. Each names its
 // test, and what the failure must say.
 var mutants = []struct{ name, rule, test, by string }{
 	{"run-file-name-not-flushed", "W1", "Runs_SurvivePowerCuts", `run file is missing`},

@@ -54,7 +54,7 @@ type scrubJob interface {
 }
 
 // scrubber reads a store's files in the background, bypassing the page cache, to find damage while other copies are
-// still intact. See docs/internals/finding-damage.md.
+// still intact. See docs/internals/recovery.md#finding-damage.
 type scrubber struct {
 	s        *Store
 	stats    ScrubStats

@@ -2,7 +2,7 @@
 //
 // Linux lets each socket grow to several MiB. It limits their sum by the host's memory, but cgroup v2 charges them to the
 // container. A burst can fill them faster than any measurement would notice, so a Limiter bounds what they could hold:
-// beyond a minimum, each buffer borrows its size from an allowance. docs/internals/socket-memory.md has the reasons.
+// beyond a minimum, each buffer borrows its size from an allowance. docs/internals/threads.md has the reasons.
 package sockmem
 
 import (

@@ -81,7 +81,7 @@ func TestManual_PagesAreShort(t *testing.T) {
 		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" || name == "SECURITY.md":
 			continue
 		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
-			limit = 4500
+			limit = 3000
 		default:
 			userPages, userWords = userPages+1, userWords+words
 		}

@@ -1,5 +1,5 @@
 // Package history runs real brokers and clients under seeded faults, records what every client was told and what every
-// handler saw, and has package check hold that against the log. docs/internals/history-test.md says how to run and
+// handler saw, and has package check hold that against the log. docs/internals/testing.md says how to run and
 // extend it.
 //
 // This package serves MortarMQ's own tests and is not meant for applications.

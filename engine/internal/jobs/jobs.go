@@ -1,5 +1,5 @@
 // Package jobs implements message ids (PUB_ONCE) and cancellation (CANCEL). A Manager runs in each delivery loop, for
-// the partitions of that loop's journal; see docs/internals/jobs.md.
+// the partitions of that loop's journal; see docs/internals/delivery.md#jobs.
 //
 // Its state is two tables of the ledger: the ids, and a mark for each cancelled message. A message and its id are
 // stored by one write, as are a mark and the release of the message's id. Followers and recovery only apply those

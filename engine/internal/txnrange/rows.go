@@ -4,7 +4,7 @@
 // hides the batches.
 //
 // Each journal's rows are indexed and written in that journal's delivery loop. The Service runs the
-// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
+// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka.md#transactions.
 package txnrange
 
 import (

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Excuse names a reason to accept what would otherwise be a violation. docs/internals/history-checker.md has the
-// bounds of each.
+// Excuse names a reason to accept what would otherwise be a violation. Its bounds are the condition with which a
+// rule calls checker.excuse, and excuses_test.go has a case on each side of them.
 type Excuse string
 
 const (

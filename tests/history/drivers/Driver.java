@@ -22,7 +22,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * The history test's driver for Kafka's Java client. docs/internals/history-test.md describes its line protocol.
+ * The history test's driver for Kafka's Java client. docs/internals/testing.md describes its line protocol.
  * Arguments: produce or consume, and NAME=VALUE options.
  */
 public final class Driver {

@@ -1,4 +1,4 @@
-// The history test's driver for the JavaScript client. docs/internals/history-test.md describes its line protocol.
+// The history test's driver for the JavaScript client. docs/internals/testing.md describes its line protocol.
 // Arguments: the client's module, produce or consume, and NAME=VALUE options.
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";

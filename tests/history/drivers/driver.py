@@ -1,4 +1,4 @@
-"""The history test's driver for librdkafka. docs/internals/history-test.md describes its line protocol.
+"""The history test's driver for librdkafka. docs/internals/testing.md describes its line protocol.
 
 Arguments: produce or consume, and NAME=VALUE options.
 """

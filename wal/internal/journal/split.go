@@ -9,7 +9,7 @@ import (
 )
 
 // RunOptions lets a journal write the records of busy partitions to run files, which become their segments; see
-// docs/internals/run-files.md. The zero value turns that off.
+// docs/internals/storage.md#run-files. The zero value turns that off.
 type RunOptions struct {
 	// FileBytes is the size of a run file, a multiple of ring.BlockSize.
 	FileBytes int64

@@ -1,5 +1,5 @@
 // Command history runs seeds of the history test, and exits with 1 if any breaks a promise. Arguments are seeds to run
-// in place of --first and --seeds. See docs/internals/history-test.md.
+// in place of --first and --seeds. See docs/internals/testing.md#the-history-test.
 package main
 
 import (

@@ -1,5 +1,5 @@
 // Command godriver is the history test's driver for the Go client, franz-go, the command line, the HTTP API and
-// the RocketMQ listener. docs/internals/history-test.md describes its line protocol.
+// the RocketMQ listener. docs/internals/testing.md describes its line protocol.
 //
 // It is also built against earlier commits, so it may use only what package client has had since 9e03f8e. The
 // exceptions are batches.go, kafkagroups.go and rocketmq.go, which are then left out.
