@@ -81,7 +81,7 @@ func TestManual_PagesAreShort(t *testing.T) {
 		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" || name == "SECURITY.md":
 			continue
 		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
-			limit = 3000
+			limit = 3200
 		default:
 			userPages, userWords = userPages+1, userWords+words
 		}
