@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
@@ -487,6 +489,10 @@ func (n *Node) handleEvent(ev *nodeEvent) {
 	case nodeEventLeadResult:
 		if ev.epoch != n.stateMachine.State().Promised {
 			return // the result is for an epoch that has ended
+		}
+		if errors.Is(ev.err, coord.ErrMustReopen) {
+			n.stateMachine.StepDown(now) // the next epoch reopens the engine
+			return
 		}
 		if ev.err != nil {
 			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(),

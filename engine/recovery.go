@@ -86,6 +86,9 @@ func (e *Engine) recoverShards() (err error) {
 			e.coord.SetFirstStored(id.Topic, id.Partition, first)
 		}
 		e.shards[i].InitFromRecovery(epoch, r)
+		if e.opts.cluster != nil && r.DedupLost != nil && recoveries[0].Metadata != nil {
+			e.shards[i].WithholdDedupSnapshots()
+		}
 		for _, q := range r.Quarantined {
 			e.coord.SetDamaged(q.Stream.Topic, q.Stream.Partition)
 		}

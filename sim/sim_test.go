@@ -123,6 +123,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		90214073: "a former leader whose stalled write fails must not recover from that disk before a restart",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
 		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
+		911367:   "a node continues alone with a journal that still has the deleted topic of a reused id",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
 			t.Errorf("seed %d, %s: %s", seed, what, r.Failure)

@@ -37,6 +37,9 @@ type OpenOptions struct {
 	// opened earlier. Such a topic is not served, reported or replayed, and its files are removed in the background as
 	// by DropTopic. nil means that none is deleted.
 	Deleted func(topic uint16) bool
+	// Superseded reports whether the deduplication snapshot assigns a topic id to an earlier topic than the metadata
+	// does. That topic is then removed like a deleted one, but only if Recovery.DedupVerified is set. It may be nil.
+	Superseded func(topic uint16) bool
 	// Now is a monotonic clock for measuring Recovery.Duration, which stays 0 if Now is nil.
 	Now func() time.Duration
 }
@@ -67,6 +70,8 @@ type Recovery struct {
 	// DedupLost, if set, is why the deduplication state from before the journal's oldest round is lost. A record from
 	// that time would be stored twice if its producer resent it.
 	DedupLost error
+	// DedupVerified says that a checkpoint table confirms that the deduplication snapshot is neither lost nor outdated.
+	DedupVerified bool
 	// JournalLost says that the journal was missing. Each stream then ends where its own files do.
 	JournalLost bool
 	// Torn describes the torn tail that was cut: a write that is not known to have become durable. It is nil if the

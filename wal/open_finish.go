@@ -22,6 +22,7 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	if err := o.checkLogs(); err != nil {
 		return err
 	}
+	o.result.DedupVerified = o.hasTable && o.result.DedupLost == nil
 	o.resumeDeletions()
 	readToEnd := map[*stream]bool{} // streams scanned without error; their stale files have no records
 	for i := range o.scannedStreams {

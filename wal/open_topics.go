@@ -63,6 +63,11 @@ func (o *recoverer) isDeleted(topic uint16) bool {
 	return o.o.Deleted != nil && o.result.Metadata == nil && o.o.Deleted(topic)
 }
 
+// isSuperseded reports whether the records under an id belong to a topic whose id has been reused since.
+func (o *recoverer) isSuperseded(topic uint16) bool {
+	return o.o.Superseded != nil && o.result.DedupVerified && o.o.Superseded(topic)
+}
+
 // skipDeletedTopics makes the store ignore a round's records of deleted topics, which may have no files left. They come
 // from publishes that were in flight during the deletion.
 func (o *recoverer) skipDeletedTopics(r *Round) {
@@ -92,7 +97,7 @@ func (o *recoverer) resumeDeletions() {
 		}
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		if _, known := o.deletedTopics[topic]; !known && o.isDeleted(topic) {
+		if _, known := o.deletedTopics[topic]; !known && (o.isDeleted(topic) || o.isSuperseded(topic)) {
 			o.resumeDeletion(topic)
 		}
 	}

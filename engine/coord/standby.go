@@ -19,8 +19,18 @@ import (
 // been passed to CommitRound. The callback served runs on the coordinator's goroutine. It gets nil once requests can be
 // handled, or the reason why they cannot.
 func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
-	c.mailbox.postFunc(func() { served(c.becomeLeader(e)) })
+	c.mailbox.postFunc(func() {
+		if c.topicIDs.hasLaggingJournal() {
+			c.topicIDs.updateJournals(func() { served(ErrMustReopen) })
+			return
+		}
+		served(c.becomeLeader(e))
+	})
 }
+
+// ErrMustReopen is the result of Lead if a journal first had to remove deleted topics whose ids are in use again. The
+// engine must then be reopened, because recovery has not prepared that journal's partitions of the new topics.
+var ErrMustReopen = errors.New("a journal has removed deleted topics whose ids were reused")
 
 // Depose tells the coordinator that this node no longer leads. Requests that wait for a commit fail. Every connection
 // with a session is closed with protocol.CodeStaleLeaderEpoch and the text, which names the leader if it is known.

@@ -45,6 +45,8 @@ type topicIDs struct {
 	// lastOrphanID is the highest id proposed for an orphan: a topic that has messages but is not in the metadata. New
 	// topics get higher ids.
 	lastOrphanID uint16
+	// onJournalsUpdated is the callback of updateJournals, while that is in progress.
+	onJournalsUpdated func()
 }
 
 // Deleted topics' ids are released for reuse when at most 1/idReserveDivisor of all ids remain available.
@@ -116,11 +118,33 @@ func (a *topicIDs) recycleIDs() {
 	}) == nil
 }
 
-func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
-	// On a node without peers, a topic is created only after all journals have adopted its incarnation. If a journal
-	// lacks the incarnation of an existing topic, it has therefore lost its table, and the metadata can supply the
-	// entry.
-	if a.opts.hasNoPeers() && a.nodeStatus.quarantineReason == "" {
+// hasLaggingJournal reports whether a journal still uses the id of an existing topic for an earlier topic. An election
+// among peers rules that out, but a node that continues alone keeps its journals as they are.
+func (a *topicIDs) hasLaggingJournal() bool {
+	if !a.opts.Alone || a.recycler == nil || a.nodeStatus.quarantineReason != "" {
+		return false
+	}
+	for _, t := range a.meta.Topics() {
+		for _, table := range a.journalIncarnations {
+			if table.Of(t.ID) < a.incarnation(t.ID) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// updateJournals makes every journal adopt the metadata's table of incarnations, and then calls done.
+func (a *topicIDs) updateJournals(done func()) {
+	a.onJournalsUpdated, a.pendingJournalCount = done, len(a.journalIncarnations)
+	a.recycler.Announce(a.meta.Incarnations())
+}
+
+func (a *topicIDs) restoreIncarnations(journal int, table incarnation.Table, verified bool) incarnation.Table {
+	// A topic is created only after all of the leader's journals have adopted its incarnation. If a standalone broker's
+	// journal lacks the incarnation of an existing topic, it has therefore lost its table, and the metadata can supply
+	// the entry. The journal of a former follower may instead be lagging, so a verified table is left as it is.
+	if a.opts.hasNoPeers() && a.nodeStatus.quarantineReason == "" && (!a.opts.Standby || !verified) {
 		lost := map[uint16]uint64{}
 		for _, t := range a.meta.Topics() {
 			if inc := a.incarnation(t.ID); inc > table.Of(t.ID) {
@@ -146,7 +170,11 @@ func (a *topicIDs) journalHasSameIncarnation(topic, partition uint16) bool {
 func (c *Coordinator) IncarnationsCommitted() {
 	c.mailbox.postFunc(func() {
 		c.topicIDs.pendingJournalCount--
-		if c.topicIDs.pendingJournalCount == 0 {
+		switch {
+		case c.topicIDs.pendingJournalCount > 0:
+		case c.topicIDs.onJournalsUpdated != nil:
+			c.topicIDs.onJournalsUpdated()
+		default:
 			c.topicIDs.committedIncarnation = c.topicIDs.announcedIncarnation
 			c.catalog.orphans.recreateWithReusedIDs()
 		}
@@ -175,9 +203,15 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 
 // RestoreIncarnations sets a journal's table of incarnations after the last replay, and returns the table that the
 // journal must use. That is normally the same table. If the journal has lost entries and the node has no peers to copy
-// them from, they are filled in from the metadata.
-func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
-	return c.topicIDs.restoreIncarnations(journal, table)
+// them from, they are filled in from the metadata. verified is wal.Recovery.DedupVerified.
+func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table, verified bool) incarnation.Table {
+	return c.topicIDs.restoreIncarnations(journal, table, verified)
+}
+
+// IncarnationSuperseded reports whether a cluster node's metadata has a later incarnation of an id. Unlike
+// IncarnationDeleted, it does not allow for a journal that has lost its table.
+func (c *Coordinator) IncarnationSuperseded(id uint16, inc uint64) bool {
+	return c.opts.Standby && c.nodeStatus.quarantineReason == "" && inc < c.topicIDs.incarnation(id)
 }
 
 // IncarnationDeleted reports whether the topic that had this incarnation of an id is known to be deleted.

@@ -528,6 +528,12 @@ func (n *Node) Resign(now time.Duration) {
 	n.stepDownAndReleaseLease()
 }
 
+// StepDown ends this node's leadership. Unlike after Resign, the node may campaign again.
+func (n *Node) StepDown(now time.Duration) {
+	n.advanceClock(now)
+	n.stepDownAndReleaseLease()
+}
+
 // stepDownAndReleaseLease ends any campaign or leadership. If this node held the lease, it releases the peers from it.
 func (n *Node) stepDownAndReleaseLease() {
 	if was := n.role; was != follower {

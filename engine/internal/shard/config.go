@@ -91,7 +91,8 @@ type Coordinator interface {
 	Registry() *port.Registry
 	Incarnation(topic uint16) uint64
 	IncarnationDeleted(topic uint16, incarnation uint64) bool
+	IncarnationSuperseded(topic uint16, incarnation uint64) bool
 	IncarnationsAdopted(journal int, table incarnation.Table)
 	IncarnationsCommitted()
-	RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table
+	RestoreIncarnations(journal int, table incarnation.Table, verified bool) incarnation.Table
 }

@@ -14,7 +14,7 @@ import (
 // It passes all other snapshots and records to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
 	s.dir, s.bytesPerJournalFile, s.bytesPerRunFile = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
-	o.Deleted = s.topicIDRecycler.isDeleted
+	o.Deleted, o.Superseded = s.topicIDRecycler.isDeleted, s.topicIDRecycler.isSuperseded
 	open := func() (err error) {
 		s.journal, rec, err = s.storeLoop.open(o, recoveryHandler{s, h})
 		return err
@@ -94,7 +94,7 @@ func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 		s.topicsWithoutFiles.add(topic)
 	}
 	s.dedup.LastCommittedSeq = s.committedSequence // during recovery, all records counted as committed
-	table := s.coord.RestoreIncarnations(s.id, s.topicIDRecycler.savedIncarnationState.Incarnations)
+	table := s.coord.RestoreIncarnations(s.id, s.topicIDRecycler.savedIncarnationState.Incarnations, rec.DedupVerified)
 	s.topicIDRecycler.savedIncarnationState.Incarnations, s.storeLoop.incarnations = table, table
 }
 
@@ -102,15 +102,20 @@ func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 // highest topic id to check. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be
 // newer than the rounds that follow it.
 func (s *Shard) MarkDeletedTopics(lastTopic uint16) {
-	s.dedup.DropTopics(s.topicIDRecycler.isDeleted)
+	isGone := func(id uint16) bool { return s.topicIDRecycler.isDeleted(id) || s.topicIDRecycler.isSuperseded(id) }
+	s.dedup.DropTopics(isGone)
 	for topic := range int(lastTopic) {
-		if id := uint16(topic + 1); s.topicIDRecycler.isDeleted(id) {
+		if id := uint16(topic + 1); isGone(id) {
 			s.deletedTopics.add(id)
 			s.topicsWithoutFiles.add(id)
 			s.storeLoop.segmentStore.KnowDeleted(id)
 		}
 	}
 }
+
+// WithholdDedupSnapshots keeps the shard from saving its deduplication state, and so from checkpointing. Call it if the
+// table of topic incarnations is lost and cannot be restored, so that the next start does not trust an incomplete one.
+func (s *Shard) WithholdDedupSnapshots() { s.topicIDRecycler.tableUnknown = true }
 
 // RaiseNextSequence raises a partition's next sequence to the value of first, and reports whether it had been lower. If
 // keep is set, the partition's existing segments stay until they are trimmed.

@@ -26,6 +26,8 @@ type topicIDRecycler struct {
 	savedIncarnationState dedupsnap.TopicIDs
 	// adoptingTable is set while the store purges the old topics or saves the new table.
 	adoptingTable bool
+	// tableUnknown is set by Shard.WithholdDedupSnapshots.
+	tableUnknown bool
 
 	// Only the leader uses these fields. To announce a table is to adopt it and append it to the log as a control
 	// record. awaitedRound is the round whose commit ends the current phase.
@@ -164,4 +166,9 @@ func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 // isDeleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
 func (r *topicIDRecycler) isDeleted(topic uint16) bool {
 	return r.shard.coord.IncarnationDeleted(topic, r.incarnationOf(topic))
+}
+
+// isSuperseded reports, during recovery, whether the metadata has a later incarnation of an id than the journal.
+func (r *topicIDRecycler) isSuperseded(topic uint16) bool {
+	return r.shard.coord.IncarnationSuperseded(topic, r.incarnationOf(topic))
 }

@@ -469,6 +469,9 @@ func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
 // saveDedupSnapshot has the store save the committed part of the deduplication state. The snapshot is labelled as valid
 // up to the given round, which must be committed. It may reflect later committed rounds too.
 func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
+	if s.topicIDRecycler.tableUnknown {
+		return
+	}
 	s.storeLoop.saveSnapshot(wal.SnapshotDedup, uint64(round),
 		s.topicIDRecycler.savedIncarnationState.Wrap(s.dedup.Snapshot(s.committedSequence)))
 }
