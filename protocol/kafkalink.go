@@ -33,7 +33,7 @@ const (
 func (k KafkaLinkKind) NeedsLinkToken() bool { return k >= KafkaLinkReport }
 
 // KafkaLink is KAFKA_LINK, by which several replica groups form one Kafka cluster. It needs FeatureKafkaLink.
-// docs/reference/protocol.md#routes describes the bodies and the results.
+// docs/internals/peer-protocol.md#kafka-clusters describes the bodies and the results.
 //
 //	kind u8 | body_len u32 | body
 type KafkaLink struct {

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,6 +11,15 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
+
+// clearEnvironment removes the variables that give flags their defaults.
+func clearEnvironment(t *testing.T) {
+	for _, v := range os.Environ() {
+		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "MORTAR_") || strings.HasPrefix(name, "MORTARCTL_") {
+			t.Setenv(name, "")
+		}
+	}
+}
 
 func TestRun_ExplainsBadInput(t *testing.T) {
 	clearEnvironment(t)

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -10,15 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
-
-// clearEnvironment removes the variables that give flags their defaults.
-func clearEnvironment(t *testing.T) {
-	for _, v := range os.Environ() {
-		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "MORTAR_") || strings.HasPrefix(name, "MORTARCTL_") {
-			t.Setenv(name, "")
-		}
-	}
-}
 
 func TestReferenceMortarctl(t *testing.T) {
 	page := "# mortarctl commands\n\n<!-- Generated from cmd/mortarctl by `make docs`. Do not edit. -->\n\n" +

@@ -112,7 +112,7 @@ type Options struct {
 	skipClock func() time.Time
 }
 
-// Limits, in bytes where they are sizes. docs/reference/limits.md lists them.
+// Limits, in bytes where they are sizes. docs/reference/limits.md lists those that clients notice.
 const (
 	// maxProduceBytes bounds a Produce request. It is Kafka's default limit, and standard clients fill requests up to
 	// it.

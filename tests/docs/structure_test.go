@@ -67,18 +67,22 @@ func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
 	}
 }
 
-// Reference pages and the changelog are looked up, not read through, so they may grow. A page of the internals covers a
-// whole subsystem.
+// Reference pages are looked up, not read through, so only their total is limited. A page of the internals covers a whole
+// subsystem.
 func TestManual_PagesAreShort(t *testing.T) {
 	const (
-		maxUserPages = 32
-		maxUserWords = 30_359 * 103 / 100 // 3% more than release 0.8.0 had
+		maxUserPages      = 32
+		maxUserWords      = 31_100
+		maxReferenceWords = 86_000
 	)
-	userPages, userWords := 0, 0
+	userPages, userWords, referenceWords := 0, 0, 0
 	for name, p := range manual(t) {
 		words, limit := len(strings.Fields(p.text)), 2000 // as wc -w counts them
 		switch {
-		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" || name == "SECURITY.md":
+		case path.Dir(name) == "docs/reference":
+			referenceWords += words
+			continue
+		case name == "CHANGELOG.md" || name == "SECURITY.md":
 			continue
 		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
 			limit = 3200
@@ -95,6 +99,9 @@ func TestManual_PagesAreShort(t *testing.T) {
 	if userPages > maxUserPages || userWords > maxUserWords {
 		t.Errorf("users have %d pages and %d words to read; move rare cases to the reference, to stay within %d and %d",
 			userPages, userWords, maxUserPages, maxUserWords)
+	}
+	if referenceWords > maxReferenceWords {
+		t.Errorf("the reference has %d words; leave something out, to stay within %d", referenceWords, maxReferenceWords)
 	}
 }
 

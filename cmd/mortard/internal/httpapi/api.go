@@ -27,7 +27,7 @@ import (
 // Prefix starts every path of the API.
 const Prefix = "/api/v1"
 
-// Limits; docs/reference/limits.md lists them.
+// Limits; docs/reference/limits.md lists those that clients notice.
 const (
 	maxRequests = 256
 	// maxWaiting leaves capacity for other requests beside those that wait for messages.
