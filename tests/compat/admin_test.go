@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -87,6 +88,7 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 		awaitTimeLags(d, v)
 	}
 	routes := upTo(release, routes)
+	awaitNewCensus(d, d.leader())
 	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
 	if top == standalone {
 		s.addRoutes(t, "leader", d.AdminAddrs(), samplingRoutes)
@@ -95,8 +97,25 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	follower := d.leaderLast()[0]
 	d.awaitStored(follower, "$dlq.workers", 2)
 	awaitKafkaGroup(d, follower)
+	awaitNewCensus(d, follower)
 	s.addRoutes(t, "follower", d.Node(follower).AdminAddr, routes)
 	return s
+}
+
+// awaitNewCensus waits until node i has replaced the statistics that its requests share for a second. The oldest jobs
+// and the order of sorted lists come from those, so until then they may lack what was just seeded.
+func awaitNewCensus(d *deployment, i int) {
+	const route = "/api/v1/cluster"
+	if !slices.Contains(upTo(d.release, routes), route) {
+		return
+	}
+	taken := func() string {
+		var cluster struct{ Time string }
+		check(d.t, d.Node(i).FetchJSON(route, &cluster))
+		return cluster.Time
+	}
+	before := taken()
+	await.True(d.t, "the node has new statistics", func() bool { return taken() != before })
 }
 
 // getRoute waits for status 200 from the health routes, because a new cluster serves before all its links are up.
