@@ -155,6 +155,14 @@ func TestLastMessages_SkipsContinuationLines(t *testing.T) {
 	}
 }
 
+func TestLastMessages_SkipsTheLogsOfPrograms(t *testing.T) {
+	lines := []string{"    a_test.go:2: lost\n", "    fixture.go:77: --- bench:\n", "    fixture.go:77: --- sub:\n",
+		"        job-1\n", "    fixture.go:97: --- g0-node0:\n", "--- FAIL: TestA\n"}
+	if got := lastMessages(lines); got != "a_test.go:2: lost" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestOmitted_GroupsSkipsByReasonAndCountsWhatIsLeft(t *testing.T) {
 	results := []result{
 		{testID: testID{"a", "TestA"}, Outcome: "pass", Shortened: true},

@@ -120,14 +120,18 @@ func (r *recorder) finish(id testID, outcome string, seconds float64) {
 	r.results = append(r.results, res)
 }
 
-var messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
+var (
+	messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
+	// logHeader begins a program's log, which fixtures print after a failure.
+	logHeader = regexp.MustCompile(`^\s+\w+\.go:\d+: --- \S+:\s*$`)
+)
 
-// lastMessages returns the starts of a test's last three log messages, which usually say why it failed. One is too few,
-// because fixtures add the brokers' logs after a failure.
+// lastMessages returns the starts of a test's last three log messages, which usually say why it failed. It leaves out
+// the logs of programs.
 func lastMessages(lines []string) string {
 	var starts []string
 	for _, line := range lines {
-		if messageStart.MatchString(line) {
+		if messageStart.MatchString(line) && !logHeader.MatchString(line) {
 			starts = append(starts, fmt.Sprintf("%.300s", strings.TrimSpace(line)))
 		}
 	}
