@@ -49,7 +49,7 @@ linters:
     presets: [std-error-handling]
     rules:
       - linters: [forbidigo]
-        path-except: (engine/(ledger|group|metadata|deadletter|dedupsnap|replica|peerwire)/|^internal/deadletter/|^wal/|^protocol/)
+        path-except: (engine/(ledger|group|metadata|deadletter|dedupsnap|replica|peerwire)/|^wal/|^protocol/)
         text: the pure packages and wal
       - linters: [forbidigo, unparam, errcheck]
         path: _test\.go

@@ -69,7 +69,6 @@ var allowed = map[string]string{
 	"engine/group":                "",
 	"engine/ledger":               "",
 	"engine/replica":              "",
-	"engine/deadletter":           "",
 	"engine/internal/incarnation": "",
 	"engine/internal/fairqueue":   "",
 	"engine/internal/topicqueue":  "",
@@ -82,14 +81,14 @@ var allowed = map[string]string{
 	"engine/internal/port": "ring wal engine/ledger engine/metadata engine/replica engine/peerwire " +
 		"engine/internal/logread engine/internal/producer",
 	"engine/internal/compact": "wal engine/ledger engine/internal/logread engine/internal/port",
-	"engine/internal/txn":     "wal engine/ledger engine/deadletter engine/internal/port",
-	"engine/internal/dlq":     "wal engine/ledger engine/deadletter engine/internal/logread engine/internal/port",
+	"engine/internal/txn":     "wal engine/ledger engine/internal/port",
+	"engine/internal/dlq":     "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/jobs":    "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/timerstore": "wal engine/ledger engine/metadata engine/internal/compact " +
 		"engine/internal/logread engine/internal/port",
 	"engine/internal/trim":     "wal engine/ledger",
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
-	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
+	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
 		"engine/internal/topicqueue " +
 		"engine/internal/compact engine/internal/dlq engine/internal/jobs engine/internal/timerstore",
@@ -139,7 +138,7 @@ var allowed = map[string]string{
 // pure packages do no I/O, start no goroutines and read no clock.
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
-	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",
+	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn",
 	"net/kafka/internal/reconcile", "engine/internal/fairqueue", "engine/internal/topicqueue",
 }
 
@@ -173,8 +172,11 @@ func list(t *testing.T) []pkg {
 }
 
 // layer returns a package's layer. clientkit is client/admin and what that shares with the programs, which Go's
-// visibility rule keeps under internal/.
+// visibility rule keeps under internal/. The dead-letter format counts as protocol, because clients decode it.
 func layer(path string) string {
+	if path == "engine/deadletter" {
+		return "protocol"
+	}
 	if path == "client/admin" || strings.HasPrefix(path, "internal/clientkit/") {
 		return "clientkit"
 	}
@@ -248,7 +250,7 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"engine/internal/shard", "engine/coord"},
 		{"net/admin", "internal/clientkit/spread"},
 		{"client", "internal/clientkit/dlq"},
-		{"internal/clientkit/dlq", "engine/deadletter"},
+		{"internal/clientkit/dlq", "engine/metadata"},
 		{"client/admin", "engine/coord"},
 		{"cmd/mortard", "tests/harness"},
 		{"tests/cluster", "bench"},

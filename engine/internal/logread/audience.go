@@ -1,8 +1,8 @@
 package logread
 
 import (
+	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/deadletter"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/deadletter"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
 )
 
 // Origins checks that the partitions that dead letters came from still exist. It looks each topic up once, so all
