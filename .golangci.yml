@@ -32,7 +32,7 @@ linters:
       rules:
         pure:
           list-mode: lax
-          files: ["**/engine/ledger/*.go", "**/engine/group/*.go", "**/engine/metadata/*.go", "**/deadletter/*.go", "**/engine/dedupsnap/*.go", "**/engine/replica/*.go", "!**/*_test.go"]
+          files: ["**/engine/delivery/ledger/*.go", "**/engine/coord/group/*.go", "**/engine/coord/metadata/*.go", "**/deadletter/*.go", "**/engine/shard/dedupsnap/*.go", "**/engine/cluster/replica/*.go", "!**/*_test.go"]
           deny:
             - {pkg: os, desc: pure packages do no I/O}
             - {pkg: net, desc: pure packages do no I/O}
@@ -49,7 +49,7 @@ linters:
     presets: [std-error-handling]
     rules:
       - linters: [forbidigo]
-        path-except: (engine/(ledger|group|metadata|deadletter|dedupsnap|replica|peerwire)/|^wal/|^protocol/)
+        path-except: (^engine/(.*/)?(ledger|group|metadata|deadletter|dedupsnap|replica|peerwire)/|^wal/|^protocol/)
         text: the pure packages and wal
       - linters: [forbidigo, unparam, errcheck]
         path: _test\.go

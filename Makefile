@@ -235,8 +235,8 @@ UNIT = $$(go list ./... | grep -v /tests/)
 PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)')
 # `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
 # the others compile.
-CORE := ./engine ./wal/... ./client ./engine/replica ./engine/ledger ./engine/internal/delivery \
-	./engine/internal/jobs ./engine/internal/timerstore ./engine/internal/shard ./engine/internal/producer ./ring \
+CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/ledger ./engine/delivery \
+	./engine/delivery/jobs ./engine/delivery/timerstore ./engine/shard ./engine/shard/producer ./ring \
 	./protocol ./internal/batch
 # These check the style and the layering of all sources.
 SOURCE_CHECKS := ./tools/style ./tools/imports
@@ -417,14 +417,14 @@ sim-long: model-long ## run model-long, then a long simulation: make sim-long SE
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
 sim-mutants: ## check that the simulators detect injected bugs
-	$(GOTEST) -tags=$(HOOK_TAGS) -count=1 -timeout 0 -run Mutants ./engine/replica ./wal/... | $(RECORD)
+	$(GOTEST) -tags=$(HOOK_TAGS) -count=1 -timeout 0 -run Mutants ./engine/cluster/replica ./wal/... | $(RECORD)
 	go run -tags=$(HOOK_TAGS) ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
-	go test -count=1 -timeout 0 -run Model ./engine/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
+	go test -count=1 -timeout 0 -run Model ./engine/coord/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run RandomRuns ./engine/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/internal/delivery -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
+	go test -count=1 -timeout 0 -run RandomRuns ./engine/delivery/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
+	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/delivery -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
 
 ##@ Soak: fresh seeds, and tests that are too slow for CI
 

@@ -3,7 +3,7 @@ package engine
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/leaderfeed"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/peerwire"
 )
 
 // blockCoordinator keeps an engine's coordinator busy until release is called. The engine must have a topic.

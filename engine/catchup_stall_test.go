@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // commitHidingPeers removes the commit indexes from heartbeats while hide is set.

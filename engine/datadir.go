@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/nocow"
 	"github.com/mortarmq/mortarmq/wal"

@@ -6,7 +6,7 @@
 //	event loop   an Ingress; checks requests and hands them over in batches
 //	shard        a wal.Journal and a ring: appends, grouped flushes, producer windows, responses to PUB
 //	store        a wal.Store and a ring: segments, sweeps, checkpoints, cold reads; one for each shard
-//	delivery     a ledger, a tail cache and the sending of messages; one beside each shard (engine/internal/delivery)
+//	delivery     a ledger, a tail cache and the sending of messages; one beside each shard (engine/delivery)
 //	coordinator  metadata and group membership (engine/coord)
 //
 // They share nothing but committed rounds, which are immutable and reference-counted, and a few atomic counters. See
@@ -26,9 +26,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/throttle"

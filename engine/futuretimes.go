@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 

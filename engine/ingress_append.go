@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/engine/shard/producer"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

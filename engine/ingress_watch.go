@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/logread"
-	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/delivery/logread"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )

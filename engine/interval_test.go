@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/shard"
 )
 
 // The test checks only a lower bound, which a slow machine cannot break.

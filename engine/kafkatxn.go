@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
+	"github.com/mortarmq/mortarmq/engine/txn/txnrange"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/wal"
 )

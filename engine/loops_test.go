@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/ring"

@@ -1,6 +1,6 @@
 package engine
 
-import "github.com/mortarmq/mortarmq/engine/replica"
+import "github.com/mortarmq/mortarmq/engine/cluster/replica"
 
 // engineDrain is the last step of a leader that hands over: its engine accepts no more requests, commits those that it
 // has accepted, and saves its consumers' message leases.

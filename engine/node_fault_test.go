@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"

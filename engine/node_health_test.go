@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // What a leader says after a silence may be old. After an election it is not, and a healthy follower says so soon,

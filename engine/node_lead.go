@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"

@@ -3,7 +3,7 @@ package engine
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // logState is what a node's control loop knows about one log. It outlives a reopening of the engine.

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"

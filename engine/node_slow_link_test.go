@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // slowFrame makes the first bulk frame with a payload take longer than any timeout of its transfer.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 const largeMessageBytes = 200_000

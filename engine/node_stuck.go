@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/shard"
 )
 
 // shardRefusalGracePeriod is how long the shards have to refuse their waiting requests after the node has stopped

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"

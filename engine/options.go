@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/jobs"
+	"github.com/mortarmq/mortarmq/engine/delivery/jobs"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/latewrite"

@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/internal/split"
+	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/engine/shard/split"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

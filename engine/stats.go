@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/wal"

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/engine/shard"
 )
 
 // A sweep that frees no journal space also ends urgent writeback, while publishers are still waiting.

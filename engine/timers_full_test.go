@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 

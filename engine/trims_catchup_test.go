@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/shard"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/shard"
 )
 
 func TestTrims_AFollowerAppliesThemAfterACatchup(t *testing.T) {

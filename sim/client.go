@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

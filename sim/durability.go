@@ -5,7 +5,7 @@ import (
 	"path"
 	"strconv"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/wal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )

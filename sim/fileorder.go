@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/engine/dedupsnap"
-	"github.com/mortarmq/mortarmq/engine/metadata"
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )

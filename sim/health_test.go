@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // healthy approximates the node's /healthz.

@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // In one seed of leaseRuns each node has its own leader lease, and may get another one at every start. That seed also

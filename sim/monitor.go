@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
 // monitor looks at the nodes all the time: at most one leads an epoch, a node's epoch never goes back, and neither does what

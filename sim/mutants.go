@@ -33,7 +33,7 @@ const (
 )
 
 // Mutants are those that whole clusters have to find. Those of the replication protocol that only rare orders of events show are
-// left to engine/replica's simulator, those of the journal's files to wal's.
+// left to engine/cluster/replica's simulator, those of the journal's files to wal's.
 var Mutants = []Mutant{
 	{"commit-on-one-vote", "a leader commits what one node has flushed", otherMessage + "|" + otherSequence + "|" + otherRecords + "|" + comesAgain},
 	{"no-truncation", "a follower keeps rounds that differ from the leader's", otherRecords + "|later truncated"},

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // network connects the nodes: each pair has a control connection, a bulk connection and one for each log. As over TCP,

@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // The rule of progress: while a group has a worker, a due message that no order holds back is delivered within

@@ -15,7 +15,7 @@ import (
 
 // Packages have the microbenchmarks that guard the hot path: codec, records and segments' reading, producer windows, ledger,
 // assignment, a durable write through the ring.
-var Packages = []string{"protocol", "wal", "wal/internal/format", "engine", "engine/internal/producer", "engine/ledger", "engine/group", "ring"}
+var Packages = []string{"protocol", "wal", "wal/internal/format", "engine", "engine/shard/producer", "engine/delivery/ledger", "engine/coord/group", "ring"}
 
 // Options say how to run microbenchmarks.
 type Options struct {

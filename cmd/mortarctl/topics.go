@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )

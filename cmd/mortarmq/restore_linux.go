@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/restore"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/protocol"
 )

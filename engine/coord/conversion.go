@@ -3,8 +3,8 @@ package coord
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/group"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/group"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

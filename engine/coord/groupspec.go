@@ -3,7 +3,7 @@ package coord
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

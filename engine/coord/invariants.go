@@ -1,10 +1,10 @@
 package coord
 
 import (
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/internal/trim"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/wal"
 )

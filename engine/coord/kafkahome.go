@@ -3,8 +3,8 @@ package coord
 import (
 	"cmp"
 
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"

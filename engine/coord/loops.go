@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/group"
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/coord/group"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -1,7 +1,7 @@
 package coord
 
 import (
-	"github.com/mortarmq/mortarmq/engine/group"
+	"github.com/mortarmq/mortarmq/engine/coord/group"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

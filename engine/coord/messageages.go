@@ -3,7 +3,7 @@ package coord
 import (
 	"context"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/internal/trim"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )

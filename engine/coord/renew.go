@@ -1,7 +1,7 @@
 package coord
 
 import (
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

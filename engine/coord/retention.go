@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )

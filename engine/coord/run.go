@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

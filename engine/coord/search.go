@@ -1,6 +1,6 @@
 package coord
 
-import "github.com/mortarmq/mortarmq/engine/internal/port"
+import "github.com/mortarmq/mortarmq/engine/port"
 
 // SearchStats counts the message searches in one journal's partitions since the broker started.
 type SearchStats = port.SearchStats

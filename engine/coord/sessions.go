@@ -3,7 +3,7 @@ package coord
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -3,8 +3,8 @@ package coord
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )

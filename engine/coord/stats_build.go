@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 )
 
 // statsSliceCost is how many cursors and partitions one slice of a statsJob visits, which takes a few milliseconds.

@@ -3,8 +3,8 @@ package coord
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/engine/internal/port"
-	"github.com/mortarmq/mortarmq/engine/internal/trim"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

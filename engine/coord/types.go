@@ -1,14 +1,14 @@
 // Package coord implements the coordinator, the goroutine that applies the metadata log, runs the consumer groups and
-// decides which messages to remove. The pure packages engine/metadata and engine/group make the decisions; this one
+// decides which messages to remove. The pure packages engine/coord/metadata and engine/coord/group make the decisions; this one
 // gives them events and carries out their effects. Messages and acknowledgements reach the delivery loops
-// (engine/internal/delivery) without waking it.
+// (engine/delivery) without waking it.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 package coord
 
-import "github.com/mortarmq/mortarmq/engine/internal/port"
+import "github.com/mortarmq/mortarmq/engine/port"
 
-// These types are shared by all parts of the engine. Package engine/internal/port documents their methods.
+// These types are shared by all parts of the engine. Package engine/port documents their methods.
 type (
 	// Client is the broker's handle on one client connection; the network layer implements it.
 	Client = port.Client

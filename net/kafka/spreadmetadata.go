@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // addresses are the current values of Options.Peers and Options.ClientAddrs. They are immutable.

@@ -3,8 +3,8 @@ package peer
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 func TestTransport_OnlyPayloadsCountAsBulkData(t *testing.T) {

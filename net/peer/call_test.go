@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 )
 
 func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {

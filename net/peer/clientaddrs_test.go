@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 func TestClientAddrs_DifferencesAreLogged(t *testing.T) {

@@ -1,8 +1,8 @@
 package peer
 
 import (
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // ClockHandler is a Handler that also takes the peers' clock reports, in order with the other frames of the control

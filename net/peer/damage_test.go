@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 )
 
 // flippingConn flips one bit in the middle of the first write that only a round can fill.

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 )
 
 // maxDirectWriteBytes is the largest frame that its sender writes itself. For larger ones it pays to wake the writer

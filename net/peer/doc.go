@@ -1,5 +1,5 @@
 // Package peer keeps the nodes of a cluster connected. It dials and accepts connections, authenticates both ends by a
-// shared secret, and carries frames (package engine/peerwire) between them.
+// shared secret, and carries frames (package engine/cluster/peerwire) between them.
 //
 // # Connections
 //

@@ -11,8 +11,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // The layout of the handshake, shown in the package comment, must never change. A later version may append fields to

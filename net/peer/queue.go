@@ -3,8 +3,8 @@ package peer
 import (
 	"sync"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // frameHeadBytes is the space for a frame's header and the fixed fields before its payload.

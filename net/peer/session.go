@@ -11,8 +11,8 @@ import (
 
 	"github.com/klauspost/compress/s2"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 const (

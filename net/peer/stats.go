@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // LaneStats is the state of one lane to one peer, summed over its connections. Counters run from the start.

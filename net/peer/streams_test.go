@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 )
 
 func queueFrame(q *sendQueue, id streamID, payload []byte, owner peerwire.Releaser) bool {

@@ -91,7 +91,7 @@ func TestDebugBundle_HasEverythingButSecrets(t *testing.T) {
 		"manifest.json": `"unreachable"`, "health.json": `"healthy": true`, "settings.json": `"slow_commit_ms": 1,`,
 		"metrics-1.txt": timedPublishes, "metrics-2.txt": timedPublishes, "stall.trace": "runtime.",
 		"cpu.pprof": "cpu", "heap.pprof": "inuse_space", "mutex.pprof": "delay", "block.pprof": "delay",
-		"goroutines.txt": "engine/internal/shard", "latency.json": `"cause":`,
+		"goroutines.txt": "engine/shard", "latency.json": `"cause":`,
 	} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s lacks %s: %.300q", name, want, files[name])

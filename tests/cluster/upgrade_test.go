@@ -13,7 +13,7 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/peerwire/frame.go", Old: "NewestVersion() uint8 { return 10 }",
+	{File: "engine/cluster/peerwire/frame.go", Old: "NewestVersion() uint8 { return 10 }",
 		New: "NewestVersion() uint8 { return 11 }"},
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }

@@ -43,7 +43,7 @@ var plantings = []struct {
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
 	{"storage", "TestData/009a351/standalone_stopped|Rolling/009a351/cluster|Finalize_Enables/009a351/standalone", []plant{
-		{"engine/internal/producer", "ProducerID: s.ProducerID,", "ProducerID: s.ProducerID + 1,", `want deduplicated = true`},
+		{"engine/shard/producer", "ProducerID: s.ProducerID,", "ProducerID: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},

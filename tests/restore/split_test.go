@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/backup"
 )

@@ -65,47 +65,47 @@ var allowed = map[string]string{
 		"wal/internal/image",
 	"wal/simdisk": "ring wal",
 
-	"engine/mpsc":                 "",
-	"engine/group":                "",
-	"engine/ledger":               "",
-	"engine/replica":              "",
-	"engine/internal/incarnation": "",
-	"engine/internal/fairqueue":   "",
-	"engine/internal/topicqueue":  "",
-	"engine/peerwire":             "engine/replica",
-	"engine/metadata":             "engine/internal/incarnation",
-	"engine/dedupsnap":            "engine/internal/incarnation",
-	"engine/internal/logread":     "wal engine/internal/topicqueue",
-	"engine/internal/producer":    "wal engine/dedupsnap",
-	"engine/internal/runloop":     "ring wal",
-	"engine/internal/port": "ring wal engine/ledger engine/metadata engine/replica engine/peerwire " +
-		"engine/internal/logread engine/internal/producer",
-	"engine/internal/compact": "wal engine/ledger engine/internal/logread engine/internal/port",
-	"engine/internal/txn":     "wal engine/ledger engine/internal/port",
-	"engine/internal/dlq":     "wal engine/ledger engine/internal/logread engine/internal/port",
-	"engine/internal/jobs":    "wal engine/ledger engine/internal/logread engine/internal/port",
-	"engine/internal/timerstore": "wal engine/ledger engine/metadata engine/internal/compact " +
-		"engine/internal/logread engine/internal/port",
-	"engine/internal/trim":     "wal engine/ledger",
-	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
-	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata " +
-		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
-		"engine/internal/topicqueue " +
-		"engine/internal/compact engine/internal/dlq engine/internal/jobs engine/internal/timerstore",
-	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
-		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
-		"engine/internal/fairqueue",
-	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
-		"engine/internal/trim engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
-	"engine/internal/split": "wal engine/coord engine/dedupsnap engine/ledger engine/metadata engine/internal/port " +
-		"engine/internal/compact engine/internal/delivery engine/internal/timerstore engine/internal/trim " +
-		"engine/internal/txn engine/internal/txnrange",
-	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
-		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
-		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange " +
-		"engine/internal/jobs engine/internal/split",
+	"engine/internal/mpsc":       "",
+	"engine/coord/group":         "",
+	"engine/delivery/ledger":     "",
+	"engine/cluster/replica":     "",
+	"engine/shard/incarnation":   "",
+	"engine/shard/fairqueue":     "",
+	"engine/delivery/topicqueue": "",
+	"engine/cluster/peerwire":    "engine/cluster/replica",
+	"engine/coord/metadata":      "engine/shard/incarnation",
+	"engine/shard/dedupsnap":     "engine/shard/incarnation",
+	"engine/delivery/logread":    "wal engine/delivery/topicqueue",
+	"engine/shard/producer":      "wal engine/shard/dedupsnap",
+	"engine/internal/runloop":    "ring wal",
+	"engine/port": "ring wal engine/delivery/ledger engine/coord/metadata engine/cluster/replica engine/cluster/peerwire " +
+		"engine/delivery/logread engine/shard/producer",
+	"engine/delivery/compact": "wal engine/delivery/ledger engine/delivery/logread engine/port",
+	"engine/txn":              "wal engine/delivery/ledger engine/port",
+	"engine/delivery/dlq":     "wal engine/delivery/ledger engine/delivery/logread engine/port",
+	"engine/delivery/jobs":    "wal engine/delivery/ledger engine/delivery/logread engine/port",
+	"engine/delivery/timerstore": "wal engine/delivery/ledger engine/coord/metadata engine/delivery/compact " +
+		"engine/delivery/logread engine/port",
+	"engine/shard/trim":   "wal engine/delivery/ledger",
+	"engine/txn/txnrange": "wal engine/delivery/ledger engine/port engine/shard/producer",
+	"engine/delivery": "ring wal engine/internal/mpsc engine/delivery/ledger engine/coord/metadata " +
+		"engine/delivery/logread engine/port engine/txn engine/txn/txnrange " +
+		"engine/delivery/topicqueue " +
+		"engine/delivery/compact engine/delivery/dlq engine/delivery/jobs engine/delivery/timerstore",
+	"engine/shard": "ring wal engine/internal/mpsc engine/cluster/replica engine/cluster/peerwire engine/shard/dedupsnap " +
+		"engine/shard/incarnation engine/shard/producer engine/internal/runloop engine/port " +
+		"engine/shard/fairqueue",
+	"engine/coord": "wal engine/internal/mpsc engine/coord/group engine/delivery/ledger engine/coord/metadata engine/shard/incarnation " +
+		"engine/shard/trim engine/delivery/compact engine/port engine/txn engine/delivery",
+	"engine/shard/split": "wal engine/coord engine/shard/dedupsnap engine/delivery/ledger engine/coord/metadata engine/port " +
+		"engine/delivery/compact engine/delivery engine/delivery/timerstore engine/shard/trim " +
+		"engine/txn engine/txn/txnrange",
+	"engine": "ring wal engine/internal/mpsc engine/cluster/replica engine/cluster/peerwire engine/shard/dedupsnap engine/coord " +
+		"engine/shard/incarnation engine/shard/producer engine/port engine/shard " +
+		"engine/delivery/logread engine/internal/runloop engine/delivery engine/txn/txnrange " +
+		"engine/delivery/jobs engine/shard/split",
 
-	"net/peer":                      "engine/peerwire engine/replica",
+	"net/peer":                      "engine/cluster/peerwire engine/cluster/replica",
 	"net/client":                    "engine/coord net/client/internal/sendring",
 	"net/client/internal/sendring":  "",
 	"net/admin":                     "engine engine/coord",
@@ -117,9 +117,9 @@ var allowed = map[string]string{
 	"net/kafka/internal/reconcile": "",
 	"net/kafka/internal/lag":       "engine/coord",
 	"net/kafka/internal/homelink":  "engine engine/coord net/kafka/internal/api",
-	"net/kafka/internal/share": "engine engine/coord engine/metadata net/kafka/internal/api " +
+	"net/kafka/internal/share": "engine engine/coord engine/coord/metadata net/kafka/internal/api " +
 		"net/kafka/internal/groups net/kafka/internal/record",
-	"net/kafka": "engine engine/coord engine/metadata net/kafka/internal/api net/kafka/internal/groups " +
+	"net/kafka": "engine engine/coord engine/coord/metadata net/kafka/internal/api net/kafka/internal/groups " +
 		"net/kafka/internal/record net/kafka/internal/share net/kafka/internal/transactions " +
 		"net/kafka/internal/homelink net/kafka/internal/lag",
 	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
@@ -128,18 +128,18 @@ var allowed = map[string]string{
 	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
 	"cmd/mortarctl/internal/control": "client internal/clientkit/spread",
 	"cmd/mortard/internal/host":      "cmd/mortard/internal/config",
-	"cmd/mortard/internal/health": "engine engine/coord engine/replica net/admin net/peer cmd/internal/logqueue " +
+	"cmd/mortard/internal/health": "engine engine/coord engine/cluster/replica net/admin net/peer cmd/internal/logqueue " +
 		"cmd/mortard/internal/config",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup cmd/internal/cli cmd/internal/memlimit",
-	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
+	"cmd/mortarmq/internal/restore":  "wal engine engine/delivery/ledger engine/coord/metadata engine/cluster/replica",
 }
 
 // pure packages do no I/O, start no goroutines and read no clock.
 var pure = []string{
-	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
-	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn",
-	"net/kafka/internal/reconcile", "engine/internal/fairqueue", "engine/internal/topicqueue",
+	"protocol", "engine/coord/group", "engine/delivery/ledger", "engine/coord/metadata", "engine/deadletter", "engine/shard/dedupsnap",
+	"engine/cluster/replica", "engine/cluster/peerwire", "net/kafka/internal/membership", "internal/kafkatxn",
+	"net/kafka/internal/reconcile", "engine/shard/fairqueue", "engine/delivery/topicqueue",
 }
 
 var impure = []string{
@@ -238,19 +238,19 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 	for _, c := range [][2]string{
 		{"protocol", "internal/batch"},
 		{"internal/stat", "client"},
-		{"internal/new", "engine/metadata"},
+		{"internal/new", "engine/coord/metadata"},
 		{"client/internal/link", "wal"},
-		{"wal", "engine/ledger"},
+		{"wal", "engine/delivery/ledger"},
 		{"engine", "net/peer"},
-		{"engine/internal/port", "engine/internal/delivery"},
-		{"engine/internal/txn", "engine/internal/delivery"},
-		{"engine/internal/jobs", "engine/internal/delivery"},
-		{"engine/internal/timerstore", "engine/internal/delivery"},
-		{"engine/internal/dlq", "engine/internal/delivery"},
-		{"engine/internal/shard", "engine/coord"},
+		{"engine/port", "engine/delivery"},
+		{"engine/txn", "engine/delivery"},
+		{"engine/delivery/jobs", "engine/delivery"},
+		{"engine/delivery/timerstore", "engine/delivery"},
+		{"engine/delivery/dlq", "engine/delivery"},
+		{"engine/shard", "engine/coord"},
 		{"net/admin", "internal/clientkit/spread"},
 		{"client", "internal/clientkit/dlq"},
-		{"internal/clientkit/dlq", "engine/metadata"},
+		{"internal/clientkit/dlq", "engine/coord/metadata"},
 		{"client/admin", "engine/coord"},
 		{"cmd/mortard", "tests/harness"},
 		{"tests/cluster", "bench"},

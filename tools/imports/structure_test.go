@@ -18,7 +18,7 @@ const maxMethods = 150
 
 // lowerLimits are for the types that every consumer feature would otherwise add to. They include the methods of
 // parts that reach back through a pointer.
-var lowerLimits = map[string]int{"engine/ledger.Cursor": 99, "client.member": 99}
+var lowerLimits = map[string]int{"engine/delivery/ledger.Cursor": 99, "client.member": 99}
 
 func TestStructure_TypesStaySmall(t *testing.T) {
 	counts := map[string]int{}
@@ -93,8 +93,8 @@ func fieldTypes(t *doc.Type) map[string]string {
 const public = `
 	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk sim
 	net/admin net/client net/kafka net/peer
-	engine engine/coord engine/deadletter engine/dedupsnap engine/group engine/ledger engine/metadata engine/mpsc
-	engine/peerwire engine/replica
+	engine engine/coord engine/deadletter engine/shard/dedupsnap engine/coord/group engine/delivery/ledger engine/coord/metadata engine/internal/mpsc
+	engine/cluster/peerwire engine/cluster/replica
 	bench bench/compare bench/peers
 	tests/cluster tests/crash tests/groups tests/history tests/history/check
 	tests/harness tests/harness/fakebroker tests/harness/jvm tests/harness/rocketclients tests/harness/spreadtest`

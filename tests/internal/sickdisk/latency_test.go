@@ -48,7 +48,7 @@ func TestBroker_ShowsAStallingDiskInMetricsLogAndTrace(t *testing.T) {
 	})
 	var trace strings.Builder
 	must(t, f.Broker().Fetch("/debug/stall-trace", &trace))
-	if !strings.HasPrefix(trace.String(), "go 1.") || !strings.Contains(trace.String(), "engine/internal/shard") {
+	if !strings.HasPrefix(trace.String(), "go 1.") || !strings.Contains(trace.String(), "engine/shard") {
 		t.Errorf("not an execution trace of the broker: %.40q", &trace)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"

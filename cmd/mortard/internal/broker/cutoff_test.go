@@ -3,7 +3,7 @@ package broker
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 

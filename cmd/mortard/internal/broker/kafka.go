@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"

@@ -20,7 +20,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 const manifestDir = "../../../../deploy/kubernetes"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/peer"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
 )

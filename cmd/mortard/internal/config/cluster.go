@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/net/peer"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // clusterConfig returns a valid configuration of node 0 of three on loopback.

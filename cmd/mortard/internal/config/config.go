@@ -18,7 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/peer"

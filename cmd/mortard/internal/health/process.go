@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 )
 

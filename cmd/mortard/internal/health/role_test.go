@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 func TestHealth_OnlyANodeThatCountsIsHealthy(t *testing.T) {

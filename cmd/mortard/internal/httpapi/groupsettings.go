@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/engine/dedupsnap"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/engine/dedupsnap"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/engine/metadata"
-	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/latewrite"

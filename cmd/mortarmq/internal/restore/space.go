@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

@@ -1,0 +1,119 @@
+package delivery
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/delivery/timerstore"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// PlanPurge returns the trims that remove a topic's messages below the bounds, and how many messages those are,
+// including the ones in parcels. It lowers each bound to the end of its partition.
+func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
+	parts []wal.Beginning, messages uint64, err error,
+) {
+	for i := range bounds {
+		b := &bounds[i]
+		p := s.existingPartition(t.ID, b.Partition)
+		if p == nil {
+			b.Before = 1
+			continue
+		}
+		if p.quarantined {
+			return nil, 0, fmt.Errorf("partition %d is quarantined, so its end is unknown; "+
+				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
+		}
+		b.Before = min(b.Before, uint64(p.firstUnpurgeableSeq()))
+		before := wal.Sequence(b.Before)
+		if p.compactionState != nil {
+			if err := s.checkCompactedBound(p, before); err != nil {
+				return nil, 0, err
+			}
+			messages += p.compactionState.CountSurvivorsBefore(before)
+		}
+		for _, pc := range p.parcels.Between(0, p.First) {
+			if uint64(pc.Span.Last) < b.Before {
+				messages += uint64(pc.Span.Count)
+			}
+		}
+		parts = append(parts, wal.Beginning{Partition: p.id, First: before})
+		messages += uint64(before - min(max(p.First, 1), before))
+	}
+	return parts, messages, nil
+}
+
+// checkCompactedBound refuses a purge that would remove only some of the messages that compaction has kept, unless the
+// feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
+// messages again.
+func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
+	if before >= p.First || before <= p.compactionState.NextSurvivorSeq(max(p.RemovedBefore, 1)) {
+		return nil
+	}
+	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {
+		return fmt.Errorf("partition %d is compacted up to sequence %d, and cannot be purged to a lower bound: %w",
+			p.id, p.First, err)
+	}
+	return nil
+}
+
+// FirstRetainedSeq returns the first sequence of a partition that retention and purges have not removed. It ignores
+// older delayed messages that survive in parcels.
+func (s *Service) FirstRetainedSeq(t *metadata.Topic, partition uint16) wal.Sequence {
+	switch p := s.existingPartition(t.ID, partition); {
+	case p == nil:
+		return 1
+	case t.Settings.Compacted():
+		return max(p.RemovedBefore, p.ReportedLogStart, 1)
+	default:
+		return max(p.First, 1)
+	}
+}
+
+// firstUnpurgeableSeq returns the first sequence that no purge may remove. A purge stops at the stable end, so that it
+// never removes messages of an open Kafka transaction.
+func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.StableEnd() + 1 }
+
+// DropPurgedParcels is the first step of a purge that PlanPurge has just planned. It deletes the parcels that lie
+// wholly below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the
+// purge. done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
+func (s *Service) DropPurgedParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
+	done = s.Compaction().purgeParcels(t, bounds, done)
+	for _, b := range bounds {
+		p, before := s.existingPartition(t.ID, b.Partition), wal.Sequence(b.Before)
+		if p == nil {
+			continue
+		}
+		// Stop the cursors' spans of delayed messages from growing across the purge bound. A span can only be dropped
+		// whole, so it must not mix purged messages with surviving ones.
+		p.lastPurgedSeq = max(p.lastPurgedSeq+1, before) - 1
+		for _, rd := range p.readers {
+			rd.cur.CloseSpan()
+		}
+		goes := func(pc *timerstore.Parcel) bool {
+			return pc.Span.Last < ledgerSeq(before) || pc.Span.First >= ledgerSeq(p.First)
+		}
+		if s.loops[p.journal].timerStore.Drop(&p.parcels, goes) {
+			s.DropRemovedMessages(t.ID, p.id)
+		}
+	}
+	finish := doneAfterNCalls(len(s.loops), done)
+	for _, d := range s.loops {
+		d.timerStore.CommitDrops(finish)
+	}
+}
+
+// dropRemovedMessage drops the cursor's next message to send, which is no longer stored. That happens, for example, if
+// a consumer held the message during a trim. It reports whether the cursor may be able to offer another message at
+// once.
+func (d *Loop) dropRemovedMessage(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
+	if seq < rd.cur.Next() {
+		return rd.cur.Discard(seq)
+	}
+	rd.adoptParcels()
+	rd.cur.Skip(ledgerSeq(end))
+	return false
+}
