@@ -319,8 +319,8 @@ ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
 
 # The packages in which most goroutines share state. The engine's loops meet the race detector in process-race.
-RACE_UNITS := ./client ./client/internal/link ./net/client ./net/peer ./net/kafka ./net/kafka/internal/groups \
-	./cmd/mortard/internal/gateway ./internal/budget ./ring
+RACE_UNITS := ./client ./client/internal/link ./net/native ./net/peer ./net/kafka ./net/kafka/internal/groups \
+	./net/gateway ./internal/budget ./ring
 
 race: build ## run the unit tests of the most concurrent packages with the race detector (needs gcc)
 	$(WITH_CGO) $(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
@@ -372,7 +372,7 @@ interop-deps:
 	tools/interop-deps $(TOOLS)
 
 console-deps: interop-deps
-	npm --prefix cmd/mortard/internal/console ci
+	npm --prefix net/gateway/console ci
 	npm --prefix client/web ci
 
 INTEROP_PATH = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))"
@@ -400,8 +400,8 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 		cd $(CURDIR)/tests/tracing/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs client.mjs
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
-	npm --prefix cmd/mortard/internal/console run lint
-	npm --prefix cmd/mortard/internal/console run typecheck
+	npm --prefix net/gateway/console run lint
+	npm --prefix net/gateway/console run typecheck
 
 ##@ Simulate
 

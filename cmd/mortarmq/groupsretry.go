@@ -11,9 +11,9 @@ import (
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 // runningRow is a line of groups running.

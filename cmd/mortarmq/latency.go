@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 func latencyCommand(inv *invocation.Invocation) *cobra.Command {

@@ -11,10 +11,10 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

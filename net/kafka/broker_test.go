@@ -24,7 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/await"
-	native "github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // testBroker is a real engine behind both listeners.

@@ -36,7 +36,7 @@ func findShownNames(source fs.FS, facts map[string][]string) (shownNames, error)
 	for name := range facts {
 		if isClientPath(name) {
 			shown.add(name, facts)
-			delete(mentioned, path.Base(name)) // in the docs, client.X does not mean net/client
+			delete(mentioned, path.Base(name)) // in the docs, client.X does not mean net/native
 		}
 	}
 	for name := range facts {
@@ -131,7 +131,7 @@ func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 	}, map[string][]string{
 		"./client.Dial":         {"func() (" + module + "/protocol.Error)"},
 		"./client/admin.New":    {"func()"},
-		"./net/client.Dial":     {"func()"},
+		"./net/native.Dial":     {"func()"},
 		"./protocol.Error":      {"field Code " + module + "/protocol.Code"},
 		"./protocol.Code":       {"underlying uint16"},
 		"./protocol.CodeFull":   {"const " + module + "/protocol.Code = 1"},
@@ -151,7 +151,7 @@ func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 		"- ./tests/harness.Start: removed":            true,
 		"- package " + module + "/protocol: removed":  true,
 		"a line that a newer apidiff may come to use": true,
-		"- ./net/client.Dial: removed":                false,
+		"- ./net/native.Dial: removed":                false,
 		"- ./protocol.Frame.Op: removed":              false,
 		"- ./wal.Store: removed":                      false,
 		"- package " + module + "/wal: removed":       false,

@@ -27,7 +27,7 @@ import (
 // markup must stay text wherever the console shows it. It is also a valid name.
 const markup = `<img/src=x/onerror=alert(1)&"'`
 
-// TestInteropConsole drives the console in Chromium; cmd/mortard/internal/console/test/tour.js has the steps.
+// TestInteropConsole drives the console in Chromium; net/gateway/console/test/tour.js has the steps.
 // MORTARMQ_SCREENSHOTS names a directory for pictures of each page, at desktop and phone widths.
 func TestInteropConsole(t *testing.T) {
 	t.Parallel()
@@ -47,7 +47,7 @@ func TestInteropConsole(t *testing.T) {
 	runShop(ctx, t, c)
 
 	tour := exec.CommandContext(ctx, "node", "test/tour.js")
-	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Dir = "../../net/gateway/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "ADMINS="+cluster.AdminAddrs(),
 		fmt.Sprintf("PIDS=%d,%d,%d", cluster.Node(0).PID(), cluster.Node(1).PID(), cluster.Node(2).PID()))
 	if out, err := tour.CombinedOutput(); err != nil {
@@ -115,7 +115,7 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 	}()
 }
 
-// cmd/mortard/internal/console/test/delayed.js has the steps.
+// net/gateway/console/test/delayed.js has the steps.
 func TestInteropConsole_FindsAndCancelsADelayedJob(t *testing.T) {
 	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
@@ -141,7 +141,7 @@ func TestInteropConsole_FindsAndCancelsADelayedJob(t *testing.T) {
 	check(t, err)
 
 	tour := exec.CommandContext(t.Context(), "node", "test/delayed.js")
-	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Dir = "../../net/gateway/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "ADMIN="+f.Broker().AdminAddr)
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -151,7 +151,7 @@ func TestInteropConsole_FindsAndCancelsADelayedJob(t *testing.T) {
 	api.ok("GET topics/reminders/find?id=invoice-250", "", "messages.0.cancelled=true")
 }
 
-// cmd/mortard/internal/console/test/spread.js has the steps.
+// net/gateway/console/test/spread.js has the steps.
 func TestSoakConsoleOnASpreadTopic(t *testing.T) {
 	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
@@ -167,7 +167,7 @@ func TestSoakConsoleOnASpreadTopic(t *testing.T) {
 	api.eventually("GET dead-letters/billing", "open=2")
 
 	tour := exec.CommandContext(t.Context(), "node", "test/spread.js")
-	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Dir = "../../net/gateway/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "TOKEN=root", "ADMIN="+groups[0].Broker.AdminAddr, "OTHER_PID="+strconv.Itoa(groups[1].Broker.PID()))
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -175,7 +175,7 @@ func TestSoakConsoleOnASpreadTopic(t *testing.T) {
 	check(t, groups[1].Broker.AwaitExit(await.Limit)) // the tour kills it
 }
 
-// cmd/mortard/internal/console/test/groups.js has the steps.
+// net/gateway/console/test/groups.js has the steps.
 func TestSoakConsoleGroups(t *testing.T) {
 	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
@@ -195,7 +195,7 @@ func TestSoakConsoleGroups(t *testing.T) {
 	s.api.ok("POST topics/invoices/cancel", `{"partition":0,"sequence":3}`)
 
 	tour := exec.CommandContext(t.Context(), "node", "test/groups.js")
-	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Dir = "../../net/gateway/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=root",
 		"ADMIN="+s.Node(s.follower).AdminAddr)
 	if out, err := tour.CombinedOutput(); err != nil {

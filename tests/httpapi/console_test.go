@@ -11,7 +11,7 @@ import (
 
 func TestConsole_ExplainsEveryMemoryBudget(t *testing.T) {
 	t.Parallel()
-	const file = "cmd/mortard/internal/console/static/js/budgets.js"
+	const file = "net/gateway/console/static/js/budgets.js"
 	explanations, err := os.ReadFile("../../" + file)
 	check(t, err)
 	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, RocketMQ: true, WebSocket: true})

@@ -54,7 +54,7 @@ func TestSoakConsoleScreenshot(t *testing.T) {
 
 	picture := filepath.Join(cmp.Or(os.Getenv("MORTARMQ_SCREENSHOTS"), t.TempDir()), "console.png")
 	browser := exec.CommandContext(ctx, "node", "test/screenshot.js")
-	browser.Dir = "../../cmd/mortard/internal/console"
+	browser.Dir = "../../net/gateway/console"
 	browser.Env = append(os.Environ(), "CHROMIUM="+chromium, "ADMIN="+f.Broker().AdminAddr, "PICTURE="+picture)
 	if out, err := browser.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

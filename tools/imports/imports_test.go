@@ -33,7 +33,7 @@ type pkg struct {
 }
 
 // layers lists, for each layer, the others that its packages may import. The lower ones come first. A layer is a
-// top-level folder, except for clientkit.
+// top-level folder, except for clientkit and gateway.
 var layers = map[string]string{
 	"protocol":  "",
 	"internal":  "protocol",
@@ -43,7 +43,8 @@ var layers = map[string]string{
 	"wal":       "protocol internal ring",
 	"engine":    "protocol internal ring wal",
 	"net":       "protocol internal ring wal engine",
-	"cmd":       "protocol internal ring wal engine net client clientkit",
+	"gateway":   "protocol internal ring wal engine net client clientkit",
+	"cmd":       "protocol internal ring wal engine net gateway client clientkit",
 	"sim":       "protocol internal ring wal engine",
 	"tests":     "protocol internal ring wal engine net client clientkit",
 	"bench":     "protocol internal ring wal engine net client tests",
@@ -106,8 +107,8 @@ var allowed = map[string]string{
 		"engine/delivery/jobs engine/shard/split",
 
 	"net/peer":                      "engine/cluster/peerwire engine/cluster/replica",
-	"net/client":                    "engine/coord net/client/internal/sendring",
-	"net/client/internal/sendring":  "",
+	"net/native":                    "engine/coord net/native/internal/sendring",
+	"net/native/internal/sendring":  "",
 	"net/admin":                     "engine engine/coord",
 	"net/kafka/internal/membership": "",
 	"net/kafka/internal/record":     "wal",
@@ -125,7 +126,7 @@ var allowed = map[string]string{
 	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",
-	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
+	"cmd/internal/cli":               "cmd/internal/exit",
 	"cmd/mortarctl/internal/control": "client internal/clientkit/spread",
 	"cmd/mortard/internal/host":      "cmd/mortard/internal/config",
 	"cmd/mortard/internal/health": "engine engine/coord engine/cluster/replica net/admin net/peer cmd/internal/logqueue " +
@@ -179,6 +180,10 @@ func layer(path string) string {
 	}
 	if path == "client/admin" || strings.HasPrefix(path, "internal/clientkit/") {
 		return "clientkit"
+	}
+	// The gateways work through the Go client, which the other ports may not use.
+	if strings.HasPrefix(path+"/", "net/gateway/") {
+		return "gateway"
 	}
 	top, _, _ := strings.Cut(path, "/")
 	return top
@@ -249,6 +254,7 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"engine/delivery/dlq", "engine/delivery"},
 		{"engine/shard", "engine/coord"},
 		{"net/admin", "internal/clientkit/spread"},
+		{"net/kafka", "net/gateway"},
 		{"client", "internal/clientkit/dlq"},
 		{"internal/clientkit/dlq", "engine/coord/metadata"},
 		{"client/admin", "engine/coord"},

@@ -92,7 +92,7 @@ func fieldTypes(t *doc.Type) map[string]string {
 // public lists the packages that other modules can import. The release guard keeps the names that user docs show.
 const public = `
 	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk sim
-	net/admin net/client net/kafka net/peer
+	net/admin net/native net/kafka net/peer
 	engine engine/coord engine/deadletter engine/shard/dedupsnap engine/coord/group engine/delivery/ledger engine/coord/metadata engine/internal/mpsc
 	engine/cluster/peerwire engine/cluster/replica
 	bench bench/compare bench/peers

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/internal/parse"
 )
 
 // Duration is a flag value in the syntax of parse.Duration.

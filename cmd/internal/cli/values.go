@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/internal/parse"
 )
 
 // sizeFlag adds the syntax of parse.Size to an integer flag.

@@ -9,12 +9,12 @@ import (
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/console"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/gateway/console"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
+	"github.com/mortarmq/mortarmq/net/native"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
@@ -44,7 +44,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		}
 		return addrs
 	}
-	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
+	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*native.Server).LocalDialer}
 	relay := &relayCheck{source: b.source, secure: secure}
 	var server *admin.Server
 	api := httpapi.New(httpapi.Options{
@@ -94,7 +94,7 @@ type apiDialer struct {
 	config  *config.Config
 	source  *source
 	secure  *config.TLS
-	local   func(srv *client.Server, remote string) func(context.Context, string, string) (net.Conn, error)
+	local   func(srv *native.Server, remote string) func(context.Context, string, string) (net.Conn, error)
 	options []goclient.Option
 }
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 )
 
 // apiPeers is the HTTP API's way to the other nodes. exposed is httpapi.Peers.Exposed.

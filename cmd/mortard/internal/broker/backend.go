@@ -14,15 +14,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/kafka"
+	"github.com/mortarmq/mortarmq/net/native"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 // backend stores and delivers the messages: a standalone engine, or a node of a cluster.
 type backend interface {
-	client.Handler
+	native.Handler
 	kafka.Broker
 	Handshake() protocol.ConnectResult
 	Loops() []loopwatch.Loop
@@ -92,8 +92,8 @@ func awaitWritable(ctx context.Context, e *engine.Engine) {
 // standalone is the backend of a broker without peers.
 type standalone struct{ *engine.Engine }
 
-// NewIngress implements client.Handler.
-func (s standalone) NewIngress() client.Ingress { return s.Engine.NewIngress() }
+// NewIngress implements native.Handler.
+func (s standalone) NewIngress() native.Ingress { return s.Engine.NewIngress() }
 
 func (s standalone) currentEngine() *engine.Engine { return s.Engine }
 func (s standalone) shardCount() int               { return s.Shards() }

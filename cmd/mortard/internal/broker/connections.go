@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // listeners counts the open connections of each listener.
@@ -23,19 +23,19 @@ func (s *source) listeners(adminPort *admin.Server) httpapi.Listeners {
 
 // connections lists the connections to the client port and the Kafka port, oldest first. The HTTP API and the RocketMQ
 // listener appear with the connections that they open for their callers.
-func (s *source) connections() (list []client.Connection) {
+func (s *source) connections() (list []native.Connection) {
 	if srv := s.client.Load(); srv != nil {
 		list = srv.Connections()
 	}
 	if srv := s.kafka.Load(); srv != nil {
 		for _, c := range srv.Connections() {
-			list = append(list, client.Connection{
+			list = append(list, native.Connection{
 				ID: c.ID, Addr: c.Addr, User: c.User, Client: c.Client, Transport: "kafka", Age: c.Age,
 				BytesIn: c.BytesIn, BytesOut: c.BytesOut,
 			})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b client.Connection) int { return cmp.Compare(b.Age, a.Age) })
+	slices.SortStableFunc(list, func(a, b native.Connection) int { return cmp.Compare(b.Age, a.Age) })
 	return list
 }
 

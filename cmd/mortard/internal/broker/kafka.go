@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
+	"github.com/mortarmq/mortarmq/net/gateway/sharequeue"
 	"github.com/mortarmq/mortarmq/net/kafka"
 )
 

@@ -5,12 +5,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/detach"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 )
 
 var _ httpapi.KafkaSource = (*source)(nil)

@@ -10,9 +10,9 @@ import (
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 	"github.com/mortarmq/mortarmq/net/kafka"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // Registry implements admin.RegistrySource.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // setProcs gives the scheduler a processor for each goroutine that spends its life in a system call: a shard, its store, its delivery loop,
@@ -23,7 +23,7 @@ func setProcs(shards int) {
 
 // fitResources sizes the scheduler and the client port for the real number of shards, which the configuration may leave out or, on a node
 // that joins a cluster, contradict.
-func (b *broker) fitResources(ctx context.Context, srv *client.Server) {
+func (b *broker) fitResources(ctx context.Context, srv *native.Server) {
 	if b.tryFit(srv) {
 		return
 	}
@@ -35,7 +35,7 @@ func (b *broker) fitResources(ctx context.Context, srv *client.Server) {
 }
 
 // tryFit reports false, and changes nothing, while the number of shards is unknown.
-func (b *broker) tryFit(srv *client.Server) bool {
+func (b *broker) tryFit(srv *native.Server) bool {
 	shards, limit := b.backend.shardCount(), config.FileLimit()
 	if shards == 0 {
 		return false

@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 )
 
 // optionalListeners are the ports that serve other protocols, in the order in which they start and are announced.

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 )
 
 // losablePort is an optional listener whose port a test can take away.

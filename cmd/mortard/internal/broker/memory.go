@@ -8,13 +8,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway"
 )
 
 // memory hands the parts of the broker their shares of the memory limit.

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/native"
 	"github.com/mortarmq/mortarmq/net/peer"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -38,8 +38,8 @@ type node struct {
 	stops     *stopReservation
 }
 
-// NewIngress implements client.Handler.
-func (n *node) NewIngress() client.Ingress { return n.Node.NewIngress() }
+// NewIngress implements native.Handler.
+func (n *node) NewIngress() native.Ingress { return n.Node.NewIngress() }
 
 // openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
 // serves their calls.

@@ -10,13 +10,13 @@ import (
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
+	"github.com/mortarmq/mortarmq/net/gateway/rocketmq"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // autoRocketMQAddr is a variable so that tests can use a free port.
@@ -43,7 +43,7 @@ func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 			}
 		}
 	}
-	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).RocketMQDialer}
+	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*native.Server).RocketMQDialer}
 	dialer.options = []goclient.Option{goclient.WithBackoff(50*time.Millisecond, time.Second)} // calls have seconds
 	o := rocketmq.Options{
 		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable, Now: b.source.now,

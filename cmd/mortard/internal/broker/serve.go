@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // autoWSAddr is where the broker listens if listen_ws is auto. It is a variable so that tests can use a free port.
@@ -33,7 +33,7 @@ type broker struct {
 	source  *source
 	backend backend
 	node    *node // the backend, in a cluster; otherwise nil
-	client  *client.Server
+	client  *native.Server
 	admin   *adminPort // nil when it is switched off
 
 	access     *access.Controller
@@ -122,7 +122,7 @@ func (b *broker) start(ctx context.Context) error {
 	b.source.backend.Store(&b.backend)
 	b.storeIssuerKeys(ctx)
 	b.watchSecurity(ctx, secure)
-	o := client.Options{
+	o := native.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: b.backend, TLS: secure.Server(),
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
 		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil, Memory: b.source.memory.Pool,
@@ -135,7 +135,7 @@ func (b *broker) start(ctx context.Context) error {
 	if c.ListenWS == config.Auto {
 		o.WSAddr, o.WSOptional = autoWSAddr, true
 	}
-	srv, err := client.New(o)
+	srv, err := native.New(o)
 	if err != nil {
 		return err
 	}

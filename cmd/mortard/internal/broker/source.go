@@ -13,7 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/cputime"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/health"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -22,8 +21,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
 	"github.com/mortarmq/mortarmq/net/kafka"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // source provides the broker's state to the admin port, from before there is an engine until after it has closed.
@@ -35,7 +35,7 @@ type source struct {
 	version  string
 	began    time.Time
 	backend  atomic.Pointer[backend]
-	client   atomic.Pointer[client.Server]
+	client   atomic.Pointer[native.Server]
 	kafka    atomic.Pointer[kafka.Server]
 	optional atomic.Pointer[[]openListener]
 	api      atomic.Pointer[httpapi.API]

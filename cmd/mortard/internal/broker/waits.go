@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/waitwatch"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -12,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // waitSource gathers the waits and refusals from the parts of the broker. It implements waitwatch.Source and

@@ -20,7 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/native"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
@@ -214,7 +214,7 @@ func (c *Config) Validate() error {
 		c.ListenAdmin, c.ListenWS)
 	errs = append(errs, c.adminProblems()...)
 	for i, origin := range c.WSOrigins {
-		if err := client.CheckOrigin(origin); err != nil {
+		if err := native.CheckOrigin(origin); err != nil {
 			errs = append(errs, fmt.Errorf("ws_origins[%d]: %w", i, err))
 		}
 	}

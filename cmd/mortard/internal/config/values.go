@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	units "github.com/mortarmq/mortarmq/cmd/internal/parse"
+	units "github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/internal/spelling"
 )
 

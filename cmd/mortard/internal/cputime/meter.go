@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // clockTick is the unit of /proc/stat.

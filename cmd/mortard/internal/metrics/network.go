@@ -3,13 +3,13 @@ package metrics
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/gateway"
+	"github.com/mortarmq/mortarmq/net/native"
 )
 
 // ClientPort describes the client port.
-func ClientPort(n *client.Stats) []admin.Counter {
+func ClientPort(n *native.Stats) []admin.Counter {
 	sent := func(path string, bytes uint64) admin.Counter {
 		return admin.Counter{
 			Name: "mortarmq_network_path_bytes_total", Path: path, Value: float64(bytes),

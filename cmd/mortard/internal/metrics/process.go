@@ -4,11 +4,11 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 

@@ -1,8 +1,8 @@
 package metrics
 
 import (
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway/rocketmq"
 )
 
 // RocketMQ describes the RocketMQ listener.

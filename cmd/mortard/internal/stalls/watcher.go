@@ -8,9 +8,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // watch runs a Watcher during a scenario, with a CPU quota and waits for a CPU from the 30th second on. It returns

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // maxPeaks is how many peaks a subject keeps. Beyond it, the latest one is replaced.

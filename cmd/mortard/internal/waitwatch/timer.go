@@ -3,9 +3,9 @@ package waitwatch
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // waitTimer finds how long messages have waited at least, without their timestamps. It marks a partition's newest

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // latencyFile has the report of "mortarmq latency".

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/diagnosis"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // readingsTime is what a measurement may take beyond its duration, because a node that hangs delays its readings.

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 // findPageTime bounds one search call, so that results appear promptly and --timeout applies to each call.

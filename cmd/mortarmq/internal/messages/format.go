@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 // received is a message to print, from a group or from a Reader.

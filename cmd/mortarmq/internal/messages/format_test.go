@@ -11,7 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 func TestFormat_ValueAndTemplates(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

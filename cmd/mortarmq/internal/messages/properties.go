@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 // PropertyFlags are the flags that set message properties.

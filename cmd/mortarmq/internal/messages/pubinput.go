@@ -9,8 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/parse"
 )
 
 // pacedBatch is how much of --rate is sent together. A round trip for each message could not reach a high rate.

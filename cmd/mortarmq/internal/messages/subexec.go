@@ -19,9 +19,9 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 const (

@@ -1,0 +1,188 @@
+package httpapi
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/net/gateway"
+)
+
+const (
+	// bodyCopies and responseCopies are how often the bytes exist while JSON is decoded and encoded.
+	bodyCopies     = 6
+	responseCopies = 4
+	// valueBytes is what decoding and validating one JSON value takes.
+	valueBytes = 256
+	// smallBody is the size up to which the limit on requests bounds the memory well enough. It covers ACKs.
+	smallBody = 4 << 10
+)
+
+// readsPages has the operations that need the memory for a whole page of stored messages. browse uses readPage instead.
+var readsPages = map[string]bool{"find": true, "list-dead-letters": true, "list-delayed": true}
+
+// charges is what a request holds of gateway.Memory until its response is written.
+type charges struct {
+	memory            *gateway.Memory
+	user              string
+	request, response int
+	// hasWholeBody is set if reserve has read the body to its end.
+	hasWholeBody bool
+	// onWritten, if set, is called once the response is written.
+	onWritten func()
+}
+
+type chargesKey struct{}
+
+func chargesOf(ctx context.Context) *charges { return ctx.Value(chargesKey{}).(*charges) }
+
+// reserve waits for the memory that an operation is known to need before it runs.
+func (c *charges) reserve(r *http.Request, operation string) error {
+	length := maxLength(r)
+	if length > gateway.SmallMessageBytes {
+		upload := c.memory.NewUpload(length)
+		defer upload.Release()
+		received, whole, err := bufferBody(r, &upload)
+		if err != nil {
+			return unreadableBody(err)
+		}
+		if whole {
+			length, c.hasWholeBody = received, true
+		}
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	if n := bodyCost(length); n > 0 {
+		if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
+			return err
+		}
+		c.request = n
+	}
+	if readsPages[operation] {
+		return c.reservePage(ctx, maxPageBytes)
+	}
+	return nil
+}
+
+// reservePage waits for the memory of a page with that many bytes of messages, in place of any earlier one.
+func (c *charges) reservePage(ctx context.Context, pageBytes int) error {
+	c.memory.Responses.Add(c.user, -c.response)
+	c.response = 0
+	if err := c.memory.Responses.Wait(ctx, c.user, responseCopies*pageBytes); err != nil {
+		return err
+	}
+	c.response = responseCopies * pageBytes
+	return nil
+}
+
+// readPage calls read with the size of a page for which there is memory. While that is scarce, the page shrinks to what
+// the reserve allows. read returns the size of what it has read. If one message exceeds a small page, it is read again
+// once a whole page is free.
+func (c *charges) readPage(ctx context.Context, read func(pageBytes int) (size int, err error)) error {
+	if c.memory.Responses.Take(c.user, responseCopies*maxPageBytes) == nil {
+		c.response = responseCopies * maxPageBytes
+		_, err := read(maxPageBytes)
+		return err
+	}
+	if err := c.reservePage(ctx, gateway.SmallMessageBytes); err != nil {
+		return err
+	}
+	end, err := c.memory.BeginBlindRead(ctx, c.user)
+	if err != nil {
+		return err
+	}
+	size, err := read(gateway.SmallMessageBytes)
+	end()
+	if err != nil || size <= gateway.SmallMessageBytes {
+		return err
+	}
+	if err := c.reservePage(ctx, maxPageBytes); err != nil {
+		return err
+	}
+	_, err = read(maxPageBytes)
+	return err
+}
+
+// reserveValues waits for the memory that the JSON values of a small body take. bodyCost leaves that out, because the
+// worst case would keep every small publish from the reserve.
+func (c *charges) reserveValues(ctx context.Context, values int) error {
+	n := values * valueBytes
+	if c.request == 0 || c.request > bodyCost(gateway.SmallMessageBytes) || n <= c.request {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
+		return err
+	}
+	c.request += n
+	return nil
+}
+
+func (c *charges) release() {
+	c.memory.Requests.Add(c.user, -c.request)
+	c.memory.Responses.Add(c.user, -c.response)
+}
+
+// bufferBody reads as much of r's body as the upload has memory for. r.Body still returns all of it afterwards.
+func bufferBody(r *http.Request, upload *gateway.Upload) (received int, whole bool, err error) {
+	var pieces net.Buffers
+	for err == nil {
+		piece, filled := make([]byte, upload.NextPiece()), 0
+		if len(piece) == 0 {
+			break
+		}
+		for filled < len(piece) && err == nil { // io.ReadFull would not distinguish the end from a truncated body
+			var n int
+			n, err = r.Body.Read(piece[filled:])
+			filled += n
+		}
+		pieces = append(pieces, piece[:filled])
+		received += filled
+	}
+	r.Body = io.NopCloser(io.MultiReader(&pieces, r.Body))
+	if errors.Is(err, io.EOF) {
+		return received, true, nil
+	}
+	return received, false, err
+}
+
+// maxLength returns a bound on the length of r's body. It reads the start of a chunked one, which is usually small.
+func maxLength(r *http.Request) int {
+	if r.ContentLength >= 0 {
+		return int(min(r.ContentLength, maxBodyBytes))
+	}
+	body := bufio.NewReaderSize(r.Body, smallBody+1)
+	r.Body = io.NopCloser(body)
+	if start, err := body.Peek(smallBody + 1); errors.Is(err, io.EOF) {
+		return len(start)
+	}
+	return maxBodyBytes
+}
+
+func bodyCost(length int) int {
+	if length <= smallBody {
+		return 0
+	} else if length <= gateway.SmallMessageBytes {
+		return bodyCopies * length // see reserveValues
+	}
+	return bodyCopies*length + valueBytes*min(length/2, maxBodyValues)
+}
+
+// responseCost returns the memory for sending m as JSON, where a control character in text takes six bytes.
+func responseCost(m *client.Message) int {
+	n := gateway.Size(m.Key, m.Value, m.Properties())
+	if utf8.Valid(m.Value) {
+		for _, b := range m.Value {
+			if b < ' ' {
+				n += 3 // only two of the copies are escaped
+			}
+		}
+	}
+	return responseCopies * n
+}

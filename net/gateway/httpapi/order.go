@@ -1,0 +1,110 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway/httpapi/internal/monitor"
+)
+
+// order is the value of a list's parameter sort: name, or a figure that is sorted largest first.
+type order string
+
+const (
+	byName      order = "name"
+	byDiskBytes order = "disk_bytes"
+	byMessages  order = "messages"
+	byDue       order = "due"
+	byTimeLag   order = "lag_ms"
+)
+
+// ranked is an entry with the figure to sort by.
+type ranked struct {
+	entry
+	figure uint64
+}
+
+func (r ranked) compare(o ranked) int {
+	if r.figure != o.figure {
+		return cmp.Compare(o.figure, r.figure)
+	}
+	return r.entry.compare(o.entry)
+}
+
+// figures are what an entry can be sorted by. A topic has the first two, and a group the others.
+type figures struct {
+	diskBytes, messages, due, lagMs uint64
+}
+
+// sortableLag counts an unknown time lag as none.
+func sortableLag(ms *int64) uint64 {
+	if ms == nil {
+		return 0
+	}
+	return uint64(max(*ms, 0))
+}
+
+func (by order) rank(e entry, f figures) ranked {
+	switch by {
+	case byDiskBytes:
+		return ranked{e, f.diskBytes}
+	case byMessages:
+		return ranked{e, f.messages}
+	case byDue:
+		return ranked{e, f.due}
+	case byTimeLag:
+		return ranked{e, f.lagMs}
+	default:
+		return ranked{e, 0}
+	}
+}
+
+func (by order) rankTopic(t *admin.Topic) ranked {
+	return by.rank(entry{t.Name, ""}, figures{diskBytes: t.DiskBytes, messages: t.Messages})
+}
+
+func (by order) rankGroup(g *admin.Group) ranked {
+	return by.rank(entry{g.Topic, g.Group}, figures{due: g.Due, lagMs: sortableLag(g.LagMs)})
+}
+
+// sortEntries takes the figures from the shared statistics, except those of the spread topics and their groups.
+func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry, spread listPage) error {
+	if by == byName {
+		slices.SortFunc(all, entry.compare)
+		return nil
+	}
+	census, err := m.Census(ctx)
+	if err != nil {
+		return err
+	}
+	whole := map[entry]ranked{}
+	for i := range spread.topics {
+		r := by.rankTopic(&spread.topics[i])
+		whole[r.entry] = r
+	}
+	for i := range spread.groups {
+		r := by.rankGroup(&spread.groups[i])
+		whole[r.entry] = r
+	}
+	list := make([]ranked, len(all))
+	for i, e := range all {
+		var ok bool
+		if list[i], ok = whole[e]; !ok {
+			t, g := census.Topics[e.topic], census.Groups[monitor.Name{Topic: e.topic, Group: e.group}]
+			list[i] = by.rank(e, figures{t.DiskBytes, t.Messages, g.Due, sortableLag(&g.LagMs)})
+		}
+	}
+	slices.SortFunc(list, ranked.compare)
+	for i, r := range list {
+		all[i] = r.entry
+	}
+	return nil
+}
+
+// sortPage sorts by the page's own figures, which are newer than the shared statistics.
+func (by order) sortPage(p listPage) {
+	slices.SortStableFunc(p.topics, func(x, y admin.Topic) int { return by.rankTopic(&x).compare(by.rankTopic(&y)) })
+	slices.SortStableFunc(p.groups, func(x, y admin.Group) int { return by.rankGroup(&x).compare(by.rankGroup(&y)) })
+}

@@ -1,0 +1,97 @@
+package httpapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
+)
+
+// Parsers take an empty parameter for an omitted one, and pick one of several with the same name. A change would then
+// select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
+
+// switches are the query parameters that mean true without a value.
+var switches = []string{"all_groups", "dry_run", "murmur2", "only_this_group"}
+
+// checkChange refuses a request that changes something if its parameters are ambiguous.
+func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return nil
+	}
+	if refusal := checkChangeQuery(r.URL); refusal != nil {
+		return refusal
+	}
+	neverNull := []string{"dry_run"}
+	switch path.Base(r.Pattern) {
+	case "reset", "retry", "dead-letter": // without a partition they apply to all
+		neverNull = append(neverNull, "partition")
+	case "cancel": // without an id, a position may be that of any message
+		neverNull = append(neverNull, "id", "sequence")
+		if !msgjson.ValidUnicode(body) { // the decoder would turn it into another id
+			return problem(http.StatusUnprocessableEntity,
+				"the body has invalid UTF-8 or an unpaired surrogate: give the id as it was published")
+		}
+	}
+	return checkFields(body, neverNull, "settings", "kafka")
+}
+
+// checkChangeQuery also rewrites the query, so that every parser reads what was checked.
+func checkChangeQuery(u *url.URL) *huma.ErrorModel {
+	const status = http.StatusUnprocessableEntity
+	query := url.Values{}
+	for pair := range strings.FieldsFuncSeq(u.RawQuery, func(c rune) bool { return c == '&' }) {
+		name, value, assigned := strings.Cut(pair, "=")
+		name, _ = url.QueryUnescape(name) // normalizeQuery has checked the escapes
+		value, _ = url.QueryUnescape(value)
+		switch {
+		case query.Has(name):
+			return problem(status, "the query parameter %.64q is repeated: give it once", name)
+		case !assigned && slices.Contains(switches, name):
+			value = "true"
+		case value == "":
+			return problem(status, "the query parameter %.64q is empty: give it a value, or omit it", name)
+		case name == "sequence" && strings.Trim(value, "0") == "":
+			return problem(status, "the query parameter %q is 0: sequences begin with 1", name)
+		}
+		query.Set(name, value)
+	}
+	u.RawQuery = query.Encode()
+	return nil
+}
+
+// checkFields checks the fields of a JSON object, and of the objects on a path of names below it. Like the decoder it
+// ignores case. It leaves invalid JSON to the decoder.
+func checkFields(object []byte, neverNull []string, nested ...string) *huma.ErrorModel {
+	const status = http.StatusUnprocessableEntity
+	in := json.NewDecoder(bytes.NewReader(object))
+	if start, _ := in.Token(); start != json.Delim('{') {
+		return nil
+	}
+	for seen := map[string]bool{}; in.More(); {
+		token, _ := in.Token()
+		name, ok := token.(string)
+		var value json.RawMessage
+		if !ok || in.Decode(&value) != nil {
+			return nil
+		}
+		switch name = strings.ToLower(name); {
+		case seen[name]:
+			return problem(status, "the field %.64q is repeated: give it once", name)
+		case slices.Contains(neverNull, name) && string(value) == "null":
+			return problem(status, "%s is null: give it a value, or omit it", name)
+		case len(nested) > 0 && name == nested[0]:
+			if refusal := checkFields(value, nil, nested[1:]...); refusal != nil {
+				return refusal
+			}
+		}
+		seen[name] = true
+	}
+	return nil
+}
