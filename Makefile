@@ -222,7 +222,7 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go vet -tags=$(TAGS),modeldisk $(call packages-tagged,modeldisk)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet $(call packages-tagged,uring)
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/compat/testdata/load \
-		./internal/clientapp/testdata/app
+		./internal/testkit/clientapp/testdata/app
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 

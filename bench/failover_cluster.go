@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 )
 
 const (

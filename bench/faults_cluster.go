@@ -10,7 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/shapedlink"
+	"github.com/mortarmq/mortarmq/internal/testkit/shapedlink"
 )
 
 // linkKind says what connects the nodes in one of LinkRows. It ends the row's name.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 func TestSoakNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {

@@ -21,9 +21,9 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
-	"github.com/mortarmq/mortarmq/internal/clientapp"
-	"github.com/mortarmq/mortarmq/internal/shapedlink"
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/shapedlink"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

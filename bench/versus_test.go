@@ -13,7 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

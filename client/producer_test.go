@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

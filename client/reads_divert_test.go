@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

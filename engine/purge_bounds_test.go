@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // An idle standalone broker replaces the damaged logs that would otherwise fail its next start.

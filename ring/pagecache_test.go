@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/seccomptest"
+	"github.com/mortarmq/mortarmq/internal/testkit/seccomptest"
 )
 
 // evictableFile returns a flushed file of the given size whose pages are cached. Writing it a page at a time keeps its

@@ -17,7 +17,7 @@ import (
 	"github.com/pawelgaczynski/giouring"
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/seccomptest"
+	"github.com/mortarmq/mortarmq/internal/testkit/seccomptest"
 )
 
 // testBackends has an io_uring backend for every set of flags that some kernel would get.

@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 func TestReminders_AreStoredOnceAndStayCancelled(t *testing.T) { runBeside(t, runReminders, 1, 1, 3) }

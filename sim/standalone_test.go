@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 // runBeside runs f for count seeds, without their main runs.

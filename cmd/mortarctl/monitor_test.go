@@ -12,7 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 func get(m *monitor, path string) *httptest.ResponseRecorder {

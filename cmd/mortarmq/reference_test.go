@@ -11,7 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 func TestReferenceCLI(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

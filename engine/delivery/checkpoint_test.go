@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )

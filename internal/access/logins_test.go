@@ -14,8 +14,8 @@ import (
 
 	"github.com/xdg-go/scram"
 
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testissuer"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
 )
 
 func TestOIDC_SessionsFollowTokensAndRules(t *testing.T) {

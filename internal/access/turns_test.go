@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testissuer"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
 )
 
 func TestOIDC_OnlyCallersThatMayWaitTakeTurnsToCheckSignatures(t *testing.T) {

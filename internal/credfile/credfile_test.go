@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 // Tests in a synctest bubble cannot exceed readWait, because its clock stands still during a system call.

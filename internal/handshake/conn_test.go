@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 // port is a server with one place, which counts the handshakes that reach its certificate.

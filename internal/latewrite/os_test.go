@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/filelease"
-	"github.com/mortarmq/mortarmq/internal/seccomptest"
+	"github.com/mortarmq/mortarmq/internal/testkit/seccomptest"
 )
 
 func check(t *testing.T, err error) {

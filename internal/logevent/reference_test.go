@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 func TestReferenceEvents(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 // brokerDirs hold the code that writes the broker's log.

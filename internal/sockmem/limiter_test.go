@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestCheck_AFileUnderTheMountPointDoesNotExcuseAMissingDevice(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 // StartTimer adds to timer, which may be nil, the messages of a topic that have just been received for a response.

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
-	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/net/internal/portpause"
 )
 
 // ErrExternalPort is wrapped in the error that Listen returns if it cannot listen on Options.ExternalAddr.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/importwire"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // startWithLongGaps imports three messages. The two gaps between them take fetchOnce several reads each.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 func TestTLS_WaitingForAPlaceDoesNotCountAgainstTheLoginTimeout(t *testing.T) {

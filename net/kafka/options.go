@@ -17,9 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
 // Broker is an *engine.Engine or an *engine.Node.

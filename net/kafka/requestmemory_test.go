@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/headroom"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestMemory_SmallRequestsForManyPartitionsWaitForTheirMemory(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/net/internal/portpause"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"

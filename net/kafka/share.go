@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 

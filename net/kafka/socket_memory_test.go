@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // fullHost lends its sockets nothing.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/net/internal/portpause"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestTLS_WaitingForAPlaceDoesNotCountAgainstTheTimeout(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"github.com/coder/websocket"
 
 	library "github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/headroom"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -3,7 +3,7 @@ package native
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 // sendTimer measures how long output waits for a full socket. It follows one byte at a time: the last one that was

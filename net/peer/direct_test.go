@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // Nothing follows the frame that fills the socket, so the writer must finish it unprompted.

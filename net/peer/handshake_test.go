@@ -13,7 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // TestHandshake_RefusesNodesThatDoNotBelongTogether lets node 2 differ from node 1.

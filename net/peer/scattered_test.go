@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // poisonedPieces is a scattered payload that overwrites its memory when it is released.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {

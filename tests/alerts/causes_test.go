@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/tests/internal/site"

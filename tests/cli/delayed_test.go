@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestDelayed_JobsAreListedInPagesAndCancelled(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

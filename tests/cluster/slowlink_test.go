@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/shapedlink"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/shapedlink"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )

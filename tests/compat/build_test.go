@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )

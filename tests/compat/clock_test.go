@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // brokerTime stands for clock.json and the CLOCK frame, which need no feature level but came with this one.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 )
 
 // failoverSlack covers a busy machine, and the time between two of a released client's searches for a leader. A client

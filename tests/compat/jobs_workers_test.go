@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // The Go clients of releases 0.5.0 and 0.6.0. The first cannot keep a job through the restart of a standalone broker.

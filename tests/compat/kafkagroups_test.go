@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // seedKafkaGroup creates topic clicks and the Kafka group analytics, which has read one of its three messages, if the

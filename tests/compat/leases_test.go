@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // Each version stops while two workers run a job, and the other must keep that job's key for them. A Go worker's lease

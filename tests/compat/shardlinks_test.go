@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/klauspost/compress/snappy"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/importwire"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 const (

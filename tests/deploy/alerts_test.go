@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 // It needs promtool, which Debian ships in the package prometheus.

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 

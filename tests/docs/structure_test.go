@@ -126,7 +126,7 @@ func TestSource_PointsToPagesThatExist(t *testing.T) {
 	pointer := regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`)
 	sources := regexp.MustCompile(`^deploy/|^Makefile$|^client/web/|\.(go|mjs|sh|tmpl)$`)
 	for name, text := range readFiles(t, ".", sources.MatchString) {
-		if name == "internal/doctest/doctest_test.go" {
+		if name == "internal/testkit/doctest/doctest_test.go" {
 			continue // its pages are fixtures
 		}
 		for line := range strings.Lines(text) {

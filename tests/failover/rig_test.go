@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/clientapp"
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/tests/cluster"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 )
 
 const (

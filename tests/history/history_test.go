@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 var commit = flag.String("commit", "", "test the programs and clients of this commit instead of the working tree")

@@ -8,8 +8,8 @@ import (
 	"math/rand/v2"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 	"github.com/mortarmq/mortarmq/tests/internal/vm"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 const fourShards = "--shards=4"

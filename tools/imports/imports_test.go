@@ -56,12 +56,13 @@ var layers = map[string]string{
 var allowed = map[string]string{
 	"ring": "",
 
-	"wal/internal/format":  "ring",
-	"wal/internal/diskio":  "ring wal/internal/format",
-	"wal/internal/waltest": "ring wal/internal/format",
-	"wal/internal/journal": "ring wal/internal/format wal/internal/diskio",
-	"wal/internal/inspect": "ring wal/internal/format wal/internal/journal",
-	"wal/internal/image":   "ring wal/internal/format wal/internal/diskio wal/internal/journal",
+	"wal/internal/prefetch": "",
+	"wal/internal/format":   "ring wal/internal/prefetch",
+	"wal/internal/diskio":   "ring wal/internal/format",
+	"wal/internal/waltest":  "ring wal/internal/format",
+	"wal/internal/journal":  "ring wal/internal/prefetch wal/internal/format wal/internal/diskio",
+	"wal/internal/inspect":  "ring wal/internal/format wal/internal/journal",
+	"wal/internal/image":    "ring wal/internal/format wal/internal/diskio wal/internal/journal",
 	"wal": "ring wal/internal/format wal/internal/diskio wal/internal/journal wal/internal/inspect " +
 		"wal/internal/image",
 	"wal/simdisk": "ring wal",
@@ -106,6 +107,8 @@ var allowed = map[string]string{
 		"engine/delivery/logread engine/internal/runloop engine/delivery engine/txn/txnrange " +
 		"engine/delivery/jobs engine/shard/split",
 
+	"net/internal/portpause":        "",
+	"net/internal/workqueue":        "",
 	"net/peer":                      "engine/cluster/peerwire engine/cluster/replica",
 	"net/native":                    "engine/coord net/native/internal/sendring",
 	"net/native/internal/sendring":  "",
@@ -119,10 +122,10 @@ var allowed = map[string]string{
 	"net/kafka/internal/lag":       "engine/coord",
 	"net/kafka/internal/homelink":  "engine engine/coord net/kafka/internal/api",
 	"net/kafka/internal/share": "engine engine/coord engine/coord/metadata net/kafka/internal/api " +
-		"net/kafka/internal/groups net/kafka/internal/record",
+		"net/kafka/internal/groups net/kafka/internal/record net/internal/workqueue",
 	"net/kafka": "engine engine/coord engine/coord/metadata net/kafka/internal/api net/kafka/internal/groups " +
 		"net/kafka/internal/record net/kafka/internal/share net/kafka/internal/transactions " +
-		"net/kafka/internal/homelink net/kafka/internal/lag",
+		"net/kafka/internal/homelink net/kafka/internal/lag net/internal/portpause net/internal/workqueue",
 	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",

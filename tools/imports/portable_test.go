@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 // Checking types takes seconds, where a cross-build compiles the standard library again for each system.

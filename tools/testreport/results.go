@@ -30,7 +30,7 @@ type result struct {
 	testID
 	Outcome   string // pass, fail or skip
 	Seconds   float64
-	Shortened bool   `json:",omitempty"` // see internal/testsize
+	Shortened bool   `json:",omitempty"` // see internal/testkit/testsize
 	Reason    string `json:",omitempty"` // of a skip, or how the log of a failure ends
 }
 

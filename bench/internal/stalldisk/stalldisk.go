@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/loopdev"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/loopdev"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 // Supported returns an error that says what this host lacks for a Disk. It also fails in a test under -short.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 var largeHost = Host{Installed: 64 << 30, Cgroup: math.MaxInt64}

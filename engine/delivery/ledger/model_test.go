@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 var (

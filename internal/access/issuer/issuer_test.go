@@ -18,7 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testissuer"
+	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
 )
 
 func TestKeys_FollowRotationsAndOutlastOutagesWithFewFetches(t *testing.T) {

@@ -27,9 +27,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access/keycache"
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testca"
-	"github.com/mortarmq/mortarmq/internal/testissuer"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
 )
 
 var (

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func check(t testing.TB, err error) {

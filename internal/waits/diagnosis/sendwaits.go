@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 // sendRule explains why a listener has not sent messages that were ready.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 // diagnoseSends reports on a broker with 1,000 quick deliveries, whose listeners have the given readings.

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 const (

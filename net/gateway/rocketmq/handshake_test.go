@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestListener_WaitingHandshakesDoNotCountAsUnauthenticated(t *testing.T) {

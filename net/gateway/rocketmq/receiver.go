@@ -13,7 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/gateway"
 	"github.com/mortarmq/mortarmq/protocol"
 )

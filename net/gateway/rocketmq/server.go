@@ -29,10 +29,10 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/portpause"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/gateway"
+	"github.com/mortarmq/mortarmq/net/internal/portpause"
 )
 
 const (

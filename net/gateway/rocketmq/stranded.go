@@ -3,7 +3,7 @@ package rocketmq
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/portpause"
+	"github.com/mortarmq/mortarmq/net/internal/portpause"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/gateway"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

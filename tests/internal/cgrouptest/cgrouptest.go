@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 const mountPoint = "/sys/fs/cgroup"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testsize"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/cgrouptest"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/loopdev"
+	"github.com/mortarmq/mortarmq/internal/testkit/loopdev"
 )
 
 const (

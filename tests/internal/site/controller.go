@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

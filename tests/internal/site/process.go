@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 const logTailBytes = 4 << 10

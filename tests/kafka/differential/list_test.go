@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 )
 
 // knownDifference is a row of the manual's table, with the patterns by which the test recognizes it.

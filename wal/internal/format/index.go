@@ -8,7 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/mortarmq/mortarmq/internal/prefetch"
+	"github.com/mortarmq/mortarmq/wal/internal/prefetch"
 )
 
 // An index file (MMIX) accompanies each full segment, and the newest one after a clean shutdown. It is

@@ -3,7 +3,7 @@ package journal
 import (
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/mortarmq/mortarmq/internal/prefetch"
+	"github.com/mortarmq/mortarmq/wal/internal/prefetch"
 )
 
 // runSums computes the checksums of the entries that are likely to go to run files, as their records are appended. At

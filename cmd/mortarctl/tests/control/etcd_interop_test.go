@@ -19,7 +19,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

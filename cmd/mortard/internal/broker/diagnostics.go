@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/stalls"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 

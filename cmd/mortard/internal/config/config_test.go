@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 func env(pairs ...string) []string {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 func TestHost_DefaultsFollowItsSize(t *testing.T) {

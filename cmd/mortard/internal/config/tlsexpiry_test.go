@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 func TestValidityCheck_WarnsAboutEveryCertificateInUse(t *testing.T) {

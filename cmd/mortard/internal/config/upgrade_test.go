@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
 // upgradeNotes returns the notes on a configuration file that has the given members.

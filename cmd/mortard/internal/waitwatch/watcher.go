@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 const (

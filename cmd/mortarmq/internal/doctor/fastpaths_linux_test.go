@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/internal/seccomptest"
+	"github.com/mortarmq/mortarmq/internal/testkit/seccomptest"
 )
 
 func TestFastPaths_NamesEachThatIsMissing(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/protocol"
 )

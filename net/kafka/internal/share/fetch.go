@@ -10,8 +10,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/sendwait"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 

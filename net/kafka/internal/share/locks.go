@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
 // locksPerPage is the number of consecutive offsets in a lockPage. It is small, so that a page with only one lock takes

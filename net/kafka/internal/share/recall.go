@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
 const (

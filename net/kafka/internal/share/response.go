@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 

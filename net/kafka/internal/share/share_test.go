@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
 // testDelivery is a record's offset.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
 // A consumer often fails a whole batch because of one bad record. So, as in Kafka, records that have used half of their

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // quotedLogBytes is how much of the end of an application's log an error quotes.

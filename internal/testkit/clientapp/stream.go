@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // Stream is the messages of one producer, whose values are the numbers from 1. It is safe for concurrent use.
