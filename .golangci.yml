@@ -57,7 +57,7 @@ linters:
         path: (^cmd/|^bench/|^tools/|^tests/)
       # These functions have the signature of the table that they are in.
       - linters: [unparam]
-        path: ^tests/history/drivers/godriver/
+        path: ^tests/faults/history/drivers/godriver/
         text: (consumeHTTP|produceTransactions) - result 0
       # The linter does not see that a generic type implements a generic interface.
       - linters: [unused]

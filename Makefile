@@ -39,7 +39,7 @@ DIST := dist
 DIST_TARGETS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 # A module of its own, which keeps sarama and kafka-go out of go.mod.
-KAFKA_TESTS := tests/kafka
+KAFKA_TESTS := tests/ports/kafka
 
 FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
@@ -221,7 +221,7 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go vet -tags=$(HOOK_TAGS) $(call packages-tagged,mutants|clockshift)
 	go vet -tags=$(TAGS),modeldisk $(call packages-tagged,modeldisk)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet $(call packages-tagged,uring)
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/compat/testdata/load \
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/upgrade/testdata/load \
 		./internal/testkit/clientapp/testdata/app
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
@@ -232,7 +232,7 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 # packages.
 UNIT = $$(go list ./... | grep -v /tests/)
 # The two development tools have the targets sim-tests and bench-tests.
-PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)')
+PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/bench(/|$$)')
 # `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
 # the others compile.
 CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/ledger ./engine/delivery \
@@ -288,11 +288,11 @@ RECORD = $(call record,)
 # Only `make soak` runs the tests named TestSoak. $(call skip,LISTS) skips them and the tests in those lists.
 skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 
-# Go repeats only the packages whose code, inputs or programs have changed; see tests/internal/testcache.
+# Go repeats only the packages whose code, inputs or programs have changed; see tests/harness/testcache.
 quick: build-quick
 	changed=$$(tools/changed-packages) && \
-		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
-	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/docs | $(call record,-docs)
+		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/broker/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
+	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/operate/docs | $(call record,-docs)
 
 unit: build ## run all unit tests at their full size
 	$(GOTEST) $(call skip) $(UNIT) | $(RECORD)
@@ -330,9 +330,9 @@ process: commands brokers kafka crash bulk process-race ## test real broker proc
 
 UNLISTED = -count=1 $(call skip,bulk)
 # These packages test commands and fixtures, and put little concurrent load on a broker.
-COMMANDS := cli|deploy|docs|harness|internal/sickdisk|internal/testcache|restore|scaleout
+COMMANDS := operate/(cli|deploy|docs|restore)|harness|restore|cluster/scaleout
 COMMAND_PROCESSES = $$(go list $(PROCESSES) | grep -E '/tests/($(COMMANDS))(/|$$)')
-BROKER_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history|smoke|$(COMMANDS))(/|$$)')
+BROKER_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(upgrade|faults|broker/smoke|$(COMMANDS))(/|$$)')
 
 commands: build ## test the command line, restores and the manual's examples
 	$(GOTEST) $(UNLISTED) $(COMMAND_PROCESSES) | $(RECORD)
@@ -348,7 +348,7 @@ process-race: build build-race ## repeat the tests of tests/race.txt with the ra
 	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) -count=1 -run $(call tests-in,race) . | $(call record,-kafka)
 
 crash: build ## run the crash and history tests against the normal broker
-	$(GOTEST) $(UNLISTED) ./tests/history/... ./tests/crash/... | $(RECORD)
+	$(GOTEST) $(UNLISTED) ./tests/faults/history/... ./tests/faults/crash/... | $(RECORD)
 
 bulk: build ## run the tests of tests/bulk.txt, one at a time
 	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
@@ -356,10 +356,10 @@ bulk: build ## run the tests of tests/bulk.txt, one at a time
 compat compat-api soak-compat soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
-	$(GOTEST) -count=1 $(call skip) ./tests/compat $(ARGS) | $(RECORD)
+	$(GOTEST) -count=1 $(call skip) ./tests/upgrade $(ARGS) | $(RECORD)
 
 compat-api: $(APIDIFF)
-	$(GOTEST) -count=1 -run '^TestGoAPI' ./tests/compat | $(RECORD)
+	$(GOTEST) -count=1 -run '^TestGoAPI' ./tests/upgrade | $(RECORD)
 
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
 examples: build ## vet and test the example programs (needs a C compiler)
@@ -397,7 +397,7 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 		$$clients/venv/bin/ruff check --no-cache --line-length 120 --select E,F,B,I steadyproducer.py delayedjobs.py movingclients.py ../linkcut/testdata/apps.py && \
 		$$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs steadyproducer.mjs delayedjobs.mjs && \
 		cd ../linkcut/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs apps.mjs && \
-		cd $(CURDIR)/tests/tracing/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs client.mjs
+		cd $(CURDIR)/tests/ports/tracing/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs client.mjs
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
 	npm --prefix net/gateway/console run lint
@@ -405,20 +405,20 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 
 ##@ Simulate
 
-SIM := go run ./sim/cmd/sim
+SIM := go run ./tests/faults/sim/cmd/sim
 
 sim: ## simulate cluster runs; fail on a violation or insufficient fault coverage: make sim [SEEDS=2000]
 	$(SIM) --seeds $(or $(SEEDS),2000)
 
 sim-tests:
-	$(GOTEST) $(call skip) ./sim/... | $(RECORD)
+	$(GOTEST) $(call skip) ./tests/faults/sim/... | $(RECORD)
 
 sim-long: model-long ## run model-long, then a long simulation: make sim-long SEEDS=200000 [FIRST=n] [ARGS='--workers 4']
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
 sim-mutants: ## check that the simulators detect injected bugs
 	$(GOTEST) -tags=$(HOOK_TAGS) -count=1 -timeout 0 -run Mutants ./engine/cluster/replica ./wal/... | $(RECORD)
-	go run -tags=$(HOOK_TAGS) ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
+	go run -tags=$(HOOK_TAGS) ./tests/faults/sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
 	go test -count=1 -timeout 0 -run Model ./engine/coord/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
@@ -435,7 +435,7 @@ soak: ## make every target below in turn, or with ARGS only the first (installs 
 
 soak-stress: ## stress-test real brokers with fresh seeds: make soak-stress [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
-	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
+	go run ./tests/faults/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
 
 fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
 	tools/fuzz build $(BIN)/fuzz
@@ -445,31 +445,31 @@ soak-seeds: ## run the simulator, the models and the cut connections with fresh 
 	first=$(or $(FIRST),$$(shuf -i 10000-1000000000 -n 1)) && echo "soak-seeds: FIRST=$$first" && \
 		$(INNER_MAKE) sim-long FIRST=$$first SEEDS=5000 MODEL_SEEDS=100 && \
 		go test -vet=off -count=1 -run Random ./internal/budget -first $$first && \
-		go test -vet=off -count=1 -run Cut ./tests/transport -seed $$first
+		go test -vet=off -count=1 -run Cut ./tests/ports/transport -seed $$first
 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
-	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
-	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200) --stalls
-	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200) --stalls --mix-with f8c48190
+	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200)
+	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200) --stalls
+	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200) --stalls --mix-with f8c48190
 	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
-	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
+	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/ports/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 
 # Packages run one at a time, because many of these tests fill the machine, and others measure time.
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h -p 1
 SOAK_TESTS = $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '$(or $(value RUN),^TestSoak)'
 
 soak-compat: build console-deps $(APIDIFF) ## run the release guard with every release
-	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/compat
+	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/upgrade
 
-soak-long: build console-deps $(APIDIFF) ## run the TestSoak tests outside tests/kafka: make soak-long [PKG=./tests/memory] [RUN=TestSoakName]
+soak-long: build console-deps $(APIDIFF) ## run the TestSoak tests outside tests/ports/kafka: make soak-long [PKG=./tests/broker/memory] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
 
 soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel in QEMU: make soak-vm [CROWDS=paused/kafka,groups]
 	tools/vm-deps $(BIN)/vm
-	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/memory -crowds '$(CROWDS)'
+	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/broker/memory -crowds '$(CROWDS)'
 
 # The commit of the last release, from which the chart is upgraded.
-LAST_RELEASE = $(shell grep -oP 'commit: "\K\w+' tests/compat/build_test.go | tail -1)
+LAST_RELEASE = $(shell grep -oP 'commit: "\K\w+' tests/upgrade/build_test.go | tail -1)
 
 soak-kubernetes: RELEASE = $(CURDIR)/$(BIN)/release-$(LAST_RELEASE)
 soak-kubernetes: build $(HELM) ## run the Helm chart under load on a Kubernetes cluster of its own (needs root): make soak-kubernetes [RUN=TestSoakName]
@@ -477,9 +477,9 @@ soak-kubernetes: build $(HELM) ## run the Helm chart under load on a Kubernetes 
 	[ -x $(RELEASE)/mortard ] || { mkdir -p $(RELEASE)/source && git archive $(LAST_RELEASE) | tar -x -C $(RELEASE)/source && \
 		go -C $(RELEASE)/source build -buildvcs=false -o .. ./cmd/mortard ./cmd/mortarmq && rm -r $(RELEASE)/source; }
 	MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) MORTARMQ_TEST_RELEASE=$(RELEASE) \
-		go test -exec '$(CURDIR)/tools/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/kubernetes
+		go test -exec '$(CURDIR)/tools/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/operate/kubernetes
 
-soak-frameworks: build interop-deps ## run those of tests/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
+soak-frameworks: build interop-deps ## run those of tests/ports/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)
 
 soak-variants: build build-plain cross ## build and test without io_uring, and build for other systems
@@ -487,8 +487,8 @@ soak-variants: build build-plain cross ## build and test without io_uring, and b
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine
 
 soak-race: build build-race interop-deps $(NFPM) $(HELM) ## repeat the unit and process tests with the race detector
-	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
-	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) ./tests/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -v /tests/)
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) ./tests/broker/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
 	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 $(call skip) ./...
 	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=$(TAGS),interop \
 		-run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop)

@@ -47,7 +47,7 @@ client-builds:
 	tools/rocketmq-clients
 
 releases:
-	go test -vet=off -count=1 -timeout 0 -run '^TestReleases_Build' ./tests/compat
+	go test -vet=off -count=1 -timeout 0 -run '^TestReleases_Build' ./tests/upgrade
 
 race-packages:
 	$(WITH_CGO) go list -race -test -export $(call packages-in,race) $(RACE_UNITS) >/dev/null

@@ -13,7 +13,7 @@ import (
 func TestCommands_NoSlipReachesAChange(t *testing.T) {
 	clitest.Slips{
 		Root: func() *cobra.Command { return rootCommand(new(invocation.Invocation)) }, Execute: execute, Guard: &guard,
-		OwnArguments: []string{"context use", "leader transfer"}, // see tests/cli
+		OwnArguments: []string{"context use", "leader transfer"}, // see tests/operate/cli
 	}.Check(t)
 }
 

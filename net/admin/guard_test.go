@@ -27,7 +27,7 @@ func (refuseAll) Authorize(w http.ResponseWriter, _ *http.Request, _ Scope) (fun
 	return nil, false
 }
 
-// tests/httpapi calls the routes that the index names as real users.
+// tests/ports/httpapi calls the routes that the index names as real users.
 func TestRoutes_AllButTheProbesAreGuardedAndInTheIndex(t *testing.T) {
 	ownChecks := http.NotFoundHandler()
 	s := New(Options{

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// The tests with stock clients and real processes are in tests/kafka.
+// The tests with stock clients and real processes are in tests/ports/kafka.
 
 func commitRequest(group, topic string) *kmsg.OffsetCommitRequest {
 	return &kmsg.OffsetCommitRequest{Version: 8, Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{

@@ -487,7 +487,7 @@ func TestHome_AdoptsAPlainTopicWithItsIDAndOffsets(t *testing.T) {
 	}
 }
 
-// The secondary keeps its cluster id here. tests/kafka restores a real backup.
+// The secondary keeps its cluster id here. tests/ports/kafka restores a real backup.
 func TestHome_GroupsAndConsumersGoBackToTheEndOfARestoredSecondary(t *testing.T) {
 	g := startTwoGroups(t, Options{}, Options{})
 	home, secondary := g.home.dial(), g.secondary.dial()

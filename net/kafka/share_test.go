@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
-// fullQueues has room for no worker. The tests in tests/kafka use real ones.
+// fullQueues has room for no worker. The tests in tests/ports/kafka use real ones.
 type fullQueues struct{}
 
 func (fullQueues) Close() {}

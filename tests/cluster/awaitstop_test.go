@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestAwaitStop_LetsOneNodeStopAtATime(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestKilledLeader_BatchesInFlightAreStoredOnceAndInOrder(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // dashboardQuery is a query of the Grafana dashboard, with the panel or variable that it belongs to.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/mounts"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/mounts"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // mount gives a node a file system of its own, of so many MiB.

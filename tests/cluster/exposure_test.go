@@ -17,7 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // The certificates are for servers only, do not cover the nodes' addresses, and come from a CA that no node knows.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // The leader is killed under pipelined load: nothing that was acknowledged is lost or doubled, a publish gets one error at most, and the

@@ -66,7 +66,7 @@ func offsetCommit(topic string) kmsg.Request {
 	}}}
 }
 
-// commitKafkaOffset creates a Kafka group with an offset in a topic. The tests of Kafka groups are in tests/kafka.
+// commitKafkaOffset creates a Kafka group with an offset in a topic. The tests of Kafka groups are in tests/ports/kafka.
 func (r *rig) commitKafkaOffset(topic string) {
 	r.t.Helper()
 	r.do("commit a Kafka offset", func(ctx context.Context) error {

@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // connect starts a cluster whose nodes reach each other through a Network.

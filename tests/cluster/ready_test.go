@@ -11,7 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // awaitRoute polls a route of a node's admin port until it answers with the status and a body that contains text, and returns that answer.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestShardLink_IsNamedWhileItIsDownAndStopsNoShard(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // GOMAXPROCS stands in for the hosts' cores. The small sizes keep memory and disk from limiting the default.

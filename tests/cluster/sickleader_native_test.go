@@ -8,7 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // With a follower down, the publish needs the hung disk, and no other node can take over.

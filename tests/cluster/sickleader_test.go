@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/sickdisk"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // These tests assert the order of events, and only log how long they took.

@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestStoppedDevice_ARunningJobKeepsItsLease(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
+	"github.com/mortarmq/mortarmq/tests/harness/sickdisk"
 )
 
 func TestInteropStoppedDevice_ReachesNoClientOnXFS(t *testing.T) { testStoppedDevice(t, xfsDir) }

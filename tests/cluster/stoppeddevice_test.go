@@ -17,8 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/sickdisk"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 const notLeaderOrFollower = 6 // a Kafka error code

@@ -8,7 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // A leader that is cut off still answers heartbeats: a page's consumer has to leave it by itself, as it would get nothing new there. It takes Node.js.

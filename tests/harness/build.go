@@ -7,7 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/mortarmq/mortarmq/tests/internal/testcache"
+	"github.com/mortarmq/mortarmq/tests/harness/testcache"
 )
 
 // RepoRoot returns the directory of the module's go.mod, searched upwards from the working directory.
@@ -43,7 +43,7 @@ func BuildMortard(dir string, race bool) (string, error) {
 
 func build(dir, name string, race bool) (string, error) {
 	testcache.TrackProduct()
-	root, err := findAbove("cmd/mortard") // tests/kafka has a go.mod of its own
+	root, err := findAbove("cmd/mortard") // tests/ports/kafka has a go.mod of its own
 	if err != nil {
 		return "", err
 	}
@@ -88,7 +88,7 @@ func JavaScript(ctx context.Context, script string, args ...string) (*exec.Cmd, 
 	if err != nil {
 		return nil, err
 	}
-	root, err := findAbove("client/web") // tests/kafka has a go.mod of its own
+	root, err := findAbove("client/web") // tests/ports/kafka has a go.mod of its own
 	if err != nil {
 		return nil, err
 	}

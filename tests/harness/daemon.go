@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/tests/internal/testcache"
+	"github.com/mortarmq/mortarmq/tests/harness/testcache"
 )
 
 const (

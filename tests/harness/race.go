@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strconv"
 
-	"github.com/mortarmq/mortarmq/tests/internal/testcache"
+	"github.com/mortarmq/mortarmq/tests/harness/testcache"
 )
 
 // RaceVariable, if set to 1, makes Main put the race detector in the broker even if the test binary has none.

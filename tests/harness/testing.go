@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/tests/internal/testcache"
+	"github.com/mortarmq/mortarmq/tests/harness/testcache"
 )
 
 // Programs has the variables that receive the paths of the programs that a package's tests need.

@@ -45,7 +45,6 @@ var layers = map[string]string{
 	"net":       "protocol internal ring wal engine",
 	"gateway":   "protocol internal ring wal engine net client clientkit",
 	"cmd":       "protocol internal ring wal engine net gateway client clientkit",
-	"sim":       "protocol internal ring wal engine",
 	"tests":     "protocol internal ring wal engine net client clientkit",
 	"bench":     "protocol internal ring wal engine net client tests",
 	"tools":     "",
@@ -201,6 +200,8 @@ func forbids(name, dep string) string {
 	switch {
 	case from != to && !among(layers[from], to):
 		return fmt.Sprintf("%s/ may import only itself and [%s]", from, layers[from])
+	case strings.HasPrefix(name, "tests/faults/sim") && among("net client clientkit", to):
+		return "the simulator runs the engine without ports and clients"
 	case from == "bench" && to == "tests" && !strings.HasPrefix(dep, "tests/harness"):
 		return "of tests/, benchmarks may use only the harness"
 	case narrowed && to != "protocol" && to != "internal" && !among(may, dep):
@@ -226,8 +227,8 @@ func TestImports_PointDown(t *testing.T) {
 		}
 		for _, i := range p.Imports {
 			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
-			mayUse := layer(name) == "bench" || strings.HasPrefix(name, "tests/history") ||
-				name == "tests/internal/epochs" || among(kafkaClients, name)
+			mayUse := layer(name) == "bench" || strings.HasPrefix(name, "tests/faults/history") ||
+				name == "tests/harness/epochs" || among(kafkaClients, name)
 			if kafkaClient && !mayUse {
 				t.Errorf("%s imports %s: only bench, the history test, its probe and kafkaClients may use a Kafka client",
 					name, i)

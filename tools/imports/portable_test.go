@@ -35,7 +35,7 @@ func TestPortable_TheProgramsTypeCheckWithoutIOUring(t *testing.T) {
 	if testsize.Short(t) {
 		t.Skip("it checks every dependency")
 	}
-	for _, err := range typeErrors(t, "linux", "amd64", module+"cmd/...", module+"bench/...", module+"sim/...") {
+	for _, err := range typeErrors(t, "linux", "amd64", module+"cmd/...", module+"bench/...", module+"tests/faults/sim/...") {
 		t.Error(err)
 	}
 }

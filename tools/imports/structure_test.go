@@ -96,7 +96,7 @@ const public = `
 	engine engine/coord engine/deadletter engine/shard/dedupsnap engine/coord/group engine/delivery/ledger engine/coord/metadata engine/internal/mpsc
 	engine/cluster/peerwire engine/cluster/replica
 	bench bench/compare bench/peers
-	tests/cluster tests/crash tests/groups tests/history tests/history/check
+	tests/cluster tests/faults/crash tests/broker/groups tests/faults/history tests/faults/history/check
 	tests/harness tests/harness/fakebroker tests/harness/jvm tests/harness/rocketclients tests/harness/spreadtest`
 
 func TestStructure_PublicPackagesAreListed(t *testing.T) {

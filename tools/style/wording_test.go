@@ -72,7 +72,7 @@ func words(text string) (list []string) {
 // reachesUsers reports whether a file's strings can appear in a released program or library.
 func reachesUsers(path string) bool {
 	top, _, _ := strings.Cut(path, "/")
-	return !strings.HasSuffix(path, "_test.go") && !slices.Contains([]string{"sim", "tests", "tools"}, top)
+	return !strings.HasSuffix(path, "_test.go") && !slices.Contains([]string{"tests", "tools"}, top)
 }
 
 func checkWording(path string, file *ast.File) (found []finding) {
@@ -137,6 +137,6 @@ func TestWording_UsersDoNotSeeParcels(t *testing.T) {
 	const message = `panic("too many Parcels")`
 	wantProblems(t, "engine/a.go", message, 1)
 	wantProblems(t, "engine/a_test.go", message, 0)
-	wantProblems(t, "sim/a.go", message, 0)
+	wantProblems(t, "tests/faults/sim/a.go", message, 0)
 	wantProblems(t, "engine/a.go", `parcel := define("delivery.timer_parcels_lost") // a parcel`, 0)
 }

@@ -1,4 +1,4 @@
-// tests/transport compiles this against the installed package and runs it against a broker, which checks the declared types against
+// tests/ports/transport compiles this against the installed package and runs it against a broker, which checks the declared types against
 // the real values.
 import { BrokerError, ConnectionError, Reject, connect, type Message } from "mortarmq";
 

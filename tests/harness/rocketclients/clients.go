@@ -53,7 +53,7 @@ var Install = sync.OnceValues(func() (*Clients, error) {
 	if err != nil {
 		return nil, err
 	}
-	root = strings.TrimSuffix(root, "/tests/kafka") // that directory is a module of its own
+	root = strings.TrimSuffix(root, "/tests/ports/kafka") // that directory is a module of its own
 	var stderr strings.Builder
 	cmd := exec.Command(filepath.Join(root, "tools", "rocketmq-clients"))
 	cmd.Stderr = &stderr

@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // Topic is the name of the spread topic.

@@ -12,7 +12,7 @@ import (
 )
 
 // setting describes a setting of a topic or a consumer group, for the document and for docs/reference/settings.md.
-// tests/httpapi/settings_test.go holds the broker to what is stated here.
+// tests/ports/httpapi/settings_test.go holds the broker to what is stated here.
 type setting struct {
 	name   string
 	values values
