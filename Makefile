@@ -60,8 +60,8 @@ help:
 
 INNER_MAKE = env MAKEFLAGS= make --no-print-directory
 
-$(TESTREPORT): $(wildcard tools/testreport/*.go)
-	go build -o $@ ./tools/testreport
+$(TESTREPORT): $(wildcard tools/ci/testreport/*.go)
+	go build -o $@ ./tools/ci/testreport
 	@touch $@
 
 # $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
@@ -132,15 +132,15 @@ build-model:
 	@mkdir -p $(BIN)/model
 	go build -tags=$(TAGS),modeldisk -o $(BIN)/model/ ./cmd/mortard
 
-# tools/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
+# tools/deps/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
 etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
 
-$(BIN)/etcd: tools/etcd/go.mod tools/etcd/go.sum
+$(BIN)/etcd: tools/deps/etcd/go.mod tools/deps/etcd/go.sum
 	@for try in 1 2 3 4 5; do \
-		GOFLAGS= go -C tools/etcd mod download && exit 0; \
+		GOFLAGS= go -C tools/deps/etcd mod download && exit 0; \
 		echo "etcd's modules could not be downloaded (try $$try of 5)"; sleep 5; \
 	done; exit 1
-	GOFLAGS= go -C tools/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
+	GOFLAGS= go -C tools/deps/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
 	@touch $@
 
 build-plain: ## build every package without io_uring
@@ -159,10 +159,10 @@ cross: ## build the CLI for macOS and Windows
 	done
 
 dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
-	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
+	tools/release/dist $(NFPM) $(DIST) $(DIST_TARGETS)
 
 chart: $(HELM) ## package the Helm chart in dist/: make chart VERSION=v1.2.3 [IMAGE=registry.example/mortarmq:v1.2.3]
-	tools/package-chart $(HELM) $(DIST) '$(VERSION)' '$(IMAGE)'
+	tools/release/package-chart $(HELM) $(DIST) '$(VERSION)' '$(IMAGE)'
 
 chart-push: $(HELM)
 	$(HELM) push $(DIST)/mortarmq-$(VERSION:v%=%).tgz '$(REGISTRY)'
@@ -175,7 +175,7 @@ tidy: ## tidy the go.mod of every module
 	go mod tidy
 	go -C $(KAFKA_TESTS) mod tidy
 	go -C examples/orders mod tidy
-	go -C tools/etcd mod tidy
+	go -C tools/deps/etcd mod tidy
 	go -C tests/harness/rocketclients/programs/goclient mod tidy
 
 env: ## print the compiler's settings, for running go yourself: eval "$(make env)"
@@ -199,7 +199,7 @@ clear-results:
 test-long: sim sim-tests sim-mutants unit bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
 
 stress: build $(if $(filter -race,$(ARGS))$(MORTARMQ_TEST_RACE),build-race) ## repeat tests until one fails: make stress PKG=./engine RUN=TestName [COUNT=100] [JOBS=4] [ARGS=-race]
-	@$(if $(filter -race,$(ARGS)),$(WITH_CGO)) tools/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
+	@$(if $(filter -race,$(ARGS)),$(WITH_CGO)) tools/ci/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
 
 include .ci/stages.mk
 
@@ -239,7 +239,7 @@ CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/l
 	./engine/delivery/jobs ./engine/delivery/timerstore ./engine/shard ./engine/shard/producer ./ring \
 	./protocol ./internal/batch
 # These check the style and the layering of all sources.
-SOURCE_CHECKS := ./tools/style ./tools/imports
+SOURCE_CHECKS := ./tools/style ./tools/lint/imports
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
@@ -290,7 +290,7 @@ skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 
 # Go repeats only the packages whose code, inputs or programs have changed; see tests/harness/testcache.
 quick: build-quick
-	changed=$$(tools/changed-packages) && \
+	changed=$$(tools/ci/changed-packages) && \
 		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/broker/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
 	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/operate/docs | $(call record,-docs)
 
@@ -369,7 +369,7 @@ examples: build ## vet and test the example programs (needs a C compiler)
 interop: $(INTEROP_TESTS) examples lint-js ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
 
 interop-deps:
-	tools/interop-deps $(TOOLS)
+	tools/deps/interop-deps $(TOOLS)
 
 console-deps: interop-deps
 	npm --prefix net/gateway/console ci
@@ -390,10 +390,10 @@ interop-heavy: build interop-deps console-deps
 	$(INTEROP_GOTEST) -run $(call tests-in,heavy) $(call packages-in,heavy) | $(RECORD)
 
 lint-js: console-deps ## lint and type-check the JavaScript client, the console, the guides' workers and the test scripts
-	tools/rocketmq-clients lint
-	tools/schemathesis lint
-	tools/lint-guides $(TOOLS)
-	clients=$$(tools/rocketmq-clients) && cd $(KAFKA_TESTS)/testdata && \
+	tools/deps/rocketmq-clients lint
+	tools/deps/schemathesis lint
+	tools/lint/lint-guides $(TOOLS)
+	clients=$$(tools/deps/rocketmq-clients) && cd $(KAFKA_TESTS)/testdata && \
 		$$clients/venv/bin/ruff check --no-cache --line-length 120 --select E,F,B,I steadyproducer.py delayedjobs.py movingclients.py ../linkcut/testdata/apps.py && \
 		$$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs steadyproducer.mjs delayedjobs.mjs && \
 		cd ../linkcut/testdata && $$clients/node_modules/.bin/eslint --max-warnings 0 --config $$clients/eslint.config.mjs apps.mjs && \
@@ -438,8 +438,8 @@ soak-stress: ## stress-test real brokers with fresh seeds: make soak-stress [DUR
 	go run ./tests/faults/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
 
 fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
-	tools/fuzz build $(BIN)/fuzz
-	tools/fuzz run $(BIN)/fuzz $(FUZZTIME)
+	tools/ci/fuzz build $(BIN)/fuzz
+	tools/ci/fuzz run $(BIN)/fuzz $(FUZZTIME)
 
 soak-seeds: ## run the simulator, the models and the cut connections with fresh seeds: make soak-seeds [FIRST=n]
 	first=$(or $(FIRST),$$(shuf -i 10000-1000000000 -n 1)) && echo "soak-seeds: FIRST=$$first" && \
@@ -465,7 +465,7 @@ soak-long: build console-deps $(APIDIFF) ## run the TestSoak tests outside tests
 	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
 
 soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel in QEMU: make soak-vm [CROWDS=paused/kafka,groups]
-	tools/vm-deps $(BIN)/vm
+	tools/deps/vm-deps $(BIN)/vm
 	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/broker/memory -crowds '$(CROWDS)'
 
 # The commit of the last release, from which the chart is upgraded.
@@ -473,11 +473,11 @@ LAST_RELEASE = $(shell grep -oP 'commit: "\K\w+' tests/upgrade/build_test.go | t
 
 soak-kubernetes: RELEASE = $(CURDIR)/$(BIN)/release-$(LAST_RELEASE)
 soak-kubernetes: build $(HELM) ## run the Helm chart under load on a Kubernetes cluster of its own (needs root): make soak-kubernetes [RUN=TestSoakName]
-	tools/kube-deps $(BIN)/kubernetes
+	tools/deps/kube-deps $(BIN)/kubernetes
 	[ -x $(RELEASE)/mortard ] || { mkdir -p $(RELEASE)/source && git archive $(LAST_RELEASE) | tar -x -C $(RELEASE)/source && \
 		go -C $(RELEASE)/source build -buildvcs=false -o .. ./cmd/mortard ./cmd/mortarmq && rm -r $(RELEASE)/source; }
 	MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) MORTARMQ_TEST_RELEASE=$(RELEASE) \
-		go test -exec '$(CURDIR)/tools/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/operate/kubernetes
+		go test -exec '$(CURDIR)/tools/ci/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/operate/kubernetes
 
 soak-frameworks: build interop-deps ## run those of tests/ports/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
 	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)

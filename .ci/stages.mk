@@ -35,16 +35,16 @@ ci/compat: private OPTIONS := ARGS='$$(call skip,bulk)"|^TestGoAPI"'
 MADE_ELSEWHERE = $(filter-out $*,quick $(STAGES)) $(if $(filter client-deps,$*),,console-deps)
 
 $(addprefix ci/,$(STAGES)): ci/%:
-	-@tools/stage $(REPORTS) $* $(PRIORITY) $(INNER_MAKE) -s $(addprefix -o ,$(MADE_ELSEWHERE)) $* $(OPTIONS)
+	-@tools/ci/stage $(REPORTS) $* $(PRIORITY) $(INNER_MAKE) -s $(addprefix -o ,$(MADE_ELSEWHERE)) $* $(OPTIONS)
 
 # The remaining targets only fill caches ahead of the tests, which would otherwise do this work themselves.
 releases race-packages client-builds: export GOGC = 400
 
 client-deps: console-deps
-	tools/maven-jars $(KAFKA_TESTS)/testdata/connect.pom.xml
+	tools/deps/maven-jars $(KAFKA_TESTS)/testdata/connect.pom.xml
 
 client-builds:
-	tools/rocketmq-clients
+	tools/deps/rocketmq-clients
 
 releases:
 	go test -vet=off -count=1 -timeout 0 -run '^TestReleases_Build' ./tests/upgrade

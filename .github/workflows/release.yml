@@ -24,7 +24,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Take the notes from the changelog
-        run: tools/release-notes "$VERSION" < CHANGELOG.md > "$RUNNER_TEMP/notes.md"
+        run: tools/release/release-notes "$VERSION" < CHANGELOG.md > "$RUNNER_TEMP/notes.md"
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"

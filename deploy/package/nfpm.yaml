@@ -1,4 +1,4 @@
-# The .deb and the .rpm. tools/dist runs nfpm in a directory that holds the files of the tarball, and this directory as package/.
+# The .deb and the .rpm. tools/release/dist runs nfpm in a directory that holds the files of the tarball, and this directory as package/.
 # /var/lib/mortarmq is not listed, so that no package manager removes it. postinstall.sh creates it.
 name: mortarmq
 arch: ${GOARCH}

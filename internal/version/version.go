@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 )
 
-// Next is the release that this source leads to: the first one in CHANGELOG.md. tools/dist reads this line.
+// Next is the release that this source leads to: the first one in CHANGELOG.md. tools/release/dist reads this line.
 const Next = "v0.10.0"
 
 // release is set by release builds: -ldflags='-X github.com/mortarmq/mortarmq/internal/version.release=v0.10.0'.

@@ -1,4 +1,4 @@
-<!-- Pins RocketMQ with its gRPC proxy. tools/maven-jars resolves it into a cache outside the tree. -->
+<!-- Pins RocketMQ with its gRPC proxy. tools/deps/maven-jars resolves it into a cache outside the tree. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.mortarmq</groupId>

@@ -1,4 +1,4 @@
-<!-- Pins the RocketMQ that the benchmark runs. tools/maven-jars resolves it into a cache outside the tree. -->
+<!-- Pins the RocketMQ that the benchmark runs. tools/deps/maven-jars resolves it into a cache outside the tree. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.mortarmq</groupId>

@@ -31,7 +31,7 @@ var jars = sync.OnceValues(func() (string, error) { return Jars("tests/harness/j
 // Jars returns the directory with the jars that a POM pins; pom is a path from the repository's root. The first call on
 // a machine downloads them.
 func Jars(pom string) (string, error) {
-	script, err := findUpwards(filepath.Join("tools", "maven-jars"))
+	script, err := findUpwards(filepath.Join("tools", "deps", "maven-jars"))
 	if err != nil {
 		return "", err
 	}

@@ -1,4 +1,4 @@
-<!-- Pins the Java programs that the interop tests run. tools/kafka-jars resolves them into a cache outside the tree. -->
+<!-- Pins the Java programs that the interop tests run. tools/deps/kafka-jars resolves them into a cache outside the tree. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.mortarmq</groupId>

@@ -55,7 +55,7 @@ var Install = sync.OnceValues(func() (*Clients, error) {
 	}
 	root = strings.TrimSuffix(root, "/tests/ports/kafka") // that directory is a module of its own
 	var stderr strings.Builder
-	cmd := exec.Command(filepath.Join(root, "tools", "rocketmq-clients"))
+	cmd := exec.Command(filepath.Join(root, "tools", "deps", "rocketmq-clients"))
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// imageVariable names the directory that tools/vm-deps has filled.
+// imageVariable names the directory that tools/deps/vm-deps has filled.
 const imageVariable = "MORTARMQ_TEST_VM"
 
 const (

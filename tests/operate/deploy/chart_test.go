@@ -256,7 +256,7 @@ func TestInteropChart_TakesSecretsFromElsewhere(t *testing.T) {
 func TestInteropChart_ArchiveHasItsImageTheRulesAndTheDashboard(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	script := filepath.Join(doctest.Root(t), "tools", "package-chart")
+	script := filepath.Join(doctest.Root(t), "tools", "release", "package-chart")
 	mustRun(t, exec.Command(script, helmProgram(), dir, "v1.2.3", "a/b:c"))
 	o := parseObjects(t, mustRun(t, exec.Command(helmProgram(), "template", "mortarmq", dir+"/mortarmq-1.2.3.tgz",
 		"--set", "monitoring.rules=true,monitoring.dashboard=true")))

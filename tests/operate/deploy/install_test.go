@@ -20,7 +20,7 @@ import (
 
 const testVersion = "v1.2.3"
 
-// releaseFlags are the GOFLAGS of tools/dist. With them, -trimpath and no cgo, the three ways to install share compiled
+// releaseFlags are the GOFLAGS of tools/release/dist. With them, -trimpath and no cgo, the three ways to install share compiled
 // packages. Their tests are serial so that each finds those of the last in the build cache.
 const releaseFlags = "-gcflags=all=-dwarf=false"
 

@@ -10,7 +10,7 @@ import (
 
 func TestReleaseNotes_AreTheSectionOfAReleasedVersion(t *testing.T) {
 	const changelog = "# Changelog\n\n## 1.2.0 (unreleased)\n\nnext\n\n## 1.1.0\n\n### New\n\n- a\n\n## 1.0.0\n\nfirst\n"
-	script := filepath.Join(doctest.Root(t), "tools", "release-notes")
+	script := filepath.Join(doctest.Root(t), "tools", "release", "release-notes")
 	for version, want := range map[string]string{
 		"v1.1.0": "### New\n\n- a\n", "v1.2.0-rc.1": "next\n", "v1.2.0": "", "v1.3.0": "",
 	} {

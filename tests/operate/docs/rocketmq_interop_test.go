@@ -76,7 +76,7 @@ func kafkaJars(t *testing.T) string {
 	return filepath.Dir(classpath)
 }
 
-// installPython provides a venv with RocketMQ's client, which also sees the confluent-kafka of tools/interop-deps.
+// installPython provides a venv with RocketMQ's client, which also sees the confluent-kafka of tools/deps/interop-deps.
 func installPython(t *testing.T, s *shell, clients *rocketclients.Clients) {
 	p, venv := manual(t)["docs/clients/python.md"], filepath.Join(clients.Dir, "venv")
 	kafkaVenv, err := filepath.Abs(filepath.Join(root, ".bin", "librdkafka"))

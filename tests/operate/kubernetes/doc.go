@@ -1,3 +1,3 @@
 // Package kubernetes tests the Helm chart and the manifests under a kubelet. Its tests run in the cluster of
-// tools/kube-cluster, which `make soak-kubernetes` starts.
+// tools/ci/kube-cluster, which `make soak-kubernetes` starts.
 package kubernetes

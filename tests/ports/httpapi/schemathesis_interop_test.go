@@ -23,7 +23,7 @@ var (
 // response may be a server error or differ from the document. testdata/schemathesis has the checks and the data.
 func TestSoakSchemathesis(t *testing.T) {
 	t.Parallel()
-	install := exec.CommandContext(t.Context(), "../../../tools/schemathesis")
+	install := exec.CommandContext(t.Context(), "../../../tools/deps/schemathesis")
 	install.Stderr = os.Stderr
 	program, err := install.Output()
 	check(t, err)

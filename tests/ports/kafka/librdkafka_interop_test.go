@@ -2,5 +2,5 @@
 
 package kafka
 
-// currentPython is the interpreter whose confluent_kafka has a current librdkafka. tools/interop-deps installs it.
+// currentPython is the interpreter whose confluent_kafka has a current librdkafka. tools/deps/interop-deps installs it.
 const currentPython = root + "/.bin/librdkafka/bin/python"

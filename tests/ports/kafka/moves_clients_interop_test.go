@@ -115,7 +115,7 @@ func startLibraries(t *testing.T) []*clientLibrary {
 	return list
 }
 
-// startLibrdkafka starts the program with the library of a wheel, which tools/interop-deps has unpacked into dir.
+// startLibrdkafka starts the program with the library of a wheel, which tools/deps/interop-deps has unpacked into dir.
 func startLibrdkafka(t *testing.T, name, dir string, roles ...role) *clientLibrary {
 	files, err := filepath.Glob(filepath.Join(root, ".bin", dir, "confluent_kafka.libs/librdkafka*"))
 	if err != nil || len(files) != 1 {

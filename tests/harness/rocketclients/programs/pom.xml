@@ -1,4 +1,4 @@
-<!-- Pins Apache's Java client for RocketMQ 5. tools/rocketmq-clients resolves it into a cache outside the tree. -->
+<!-- Pins Apache's Java client for RocketMQ 5. tools/deps/rocketmq-clients resolves it into a cache outside the tree. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.mortarmq</groupId>

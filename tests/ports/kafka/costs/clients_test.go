@@ -20,7 +20,7 @@ const (
 	librdkafka = "librdkafka"
 	franzGo    = "franz-go"
 
-	// python has a current librdkafka. tools/interop-deps installs it.
+	// python has a current librdkafka. tools/deps/interop-deps installs it.
 	python = "../../../../.bin/librdkafka/bin/python"
 	// taskLimit ends a client that makes no progress.
 	taskLimit = 3 * time.Minute

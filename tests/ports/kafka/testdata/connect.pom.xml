@@ -1,4 +1,4 @@
-<!-- Pins Kafka Connect and its connectors. tools/maven-jars resolves them into a cache outside the tree. -->
+<!-- Pins Kafka Connect and its connectors. tools/deps/maven-jars resolves them into a cache outside the tree. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.mortarmq</groupId>

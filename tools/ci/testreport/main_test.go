@@ -133,11 +133,11 @@ func TestSummary_NamesStagesOverTheirBudgetWithoutFailing(t *testing.T) {
 }
 
 func TestBudgets_EveryStageHasOne(t *testing.T) {
-	budgets, err := loadBudgets(os.DirFS("../.."))
+	budgets, err := loadBudgets(os.DirFS("../../.."))
 	if err != nil {
 		t.Fatal(err)
 	}
-	stages, err := exec.Command("make", "-s", "--no-print-directory", "-C", "../..",
+	stages, err := exec.Command("make", "-s", "--no-print-directory", "-C", "../../..",
 		"--eval", "stages: ; @echo test $(STAGES)", "stages").Output()
 	if err != nil {
 		t.Fatal(err)

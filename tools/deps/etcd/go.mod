@@ -1,5 +1,5 @@
 // Pins the etcd server that `make etcd` builds. A module of its own keeps the server's dependencies out of the main go.mod.
-module github.com/mortarmq/mortarmq/tools/etcd
+module github.com/mortarmq/mortarmq/tools/deps/etcd
 
 go 1.26.0
 

@@ -15,8 +15,8 @@ func TestChangedPackages_SelectsTheNearestTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	tree := fstest.MapFS{
-		"go.mod":                 {Data: []byte("module m\ngo 1.26\n")},
-		"tools/changed-packages": {Data: script, Mode: 0o700},
+		"go.mod":                    {Data: []byte("module m\ngo 1.26\n")},
+		"tools/ci/changed-packages": {Data: script, Mode: 0o700},
 	}
 	for file, imported := range map[string]string{
 		"leaf/a.go": "", "untested/a.go": "m/leaf", "tested/a.go": "m/untested", "tested/a_test.go": "",
@@ -37,7 +37,7 @@ func TestChangedPackages_SelectsTheNearestTests(t *testing.T) {
 		commit + "echo >>leaf/a.go":            "m/helped m/tested",
 		commit + "echo >>tests/slow/a_test.go": "",
 	} {
-		cmd := exec.Command("bash", "-ec", change+"; tools/changed-packages")
+		cmd := exec.Command("bash", "-ec", change+"; tools/ci/changed-packages")
 		cmd.Dir, cmd.Stderr = t.TempDir(), t.Output()
 		// A git hook's variables would point these commands at the real repository.
 		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "GIT_") })

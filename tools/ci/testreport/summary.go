@@ -18,7 +18,7 @@ const slowestShown = 25
 // quickTarget begins the names of the files in which `make test` saves its results.
 const quickTarget = "quick"
 
-// summarize reads what tools/stage and the record command saved in dir.
+// summarize reads what tools/ci/stage and the record command saved in dir.
 func summarize(out io.Writer, tree fs.FS, dir string, stages []string) error {
 	results, err := loadAll(dir, "")
 	if err != nil {
