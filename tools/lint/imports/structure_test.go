@@ -91,13 +91,23 @@ func fieldTypes(t *doc.Type) map[string]string {
 
 // public lists the packages that other modules can import. The release guard keeps the names that user docs show.
 const public = `
-	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk sim
-	net/admin net/native net/kafka net/peer
-	engine engine/coord engine/deadletter engine/shard/dedupsnap engine/coord/group engine/delivery/ledger engine/coord/metadata engine/internal/mpsc
+	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk
+	net/admin net/kafka net/native net/peer
+	net/gateway net/gateway/console net/gateway/httpapi net/gateway/rocketmq net/gateway/sharequeue
+	engine engine/deadletter engine/port engine/txn engine/txn/txnrange
 	engine/cluster/peerwire engine/cluster/replica
+	engine/coord engine/coord/group engine/coord/metadata
+	engine/delivery engine/delivery/compact engine/delivery/dlq engine/delivery/jobs engine/delivery/ledger
+	engine/delivery/logread engine/delivery/timerstore engine/delivery/topicqueue
+	engine/shard engine/shard/dedupsnap engine/shard/fairqueue engine/shard/incarnation engine/shard/producer
+	engine/shard/split engine/shard/trim
+
 	bench bench/compare bench/peers
-	tests/cluster tests/faults/crash tests/broker/groups tests/faults/history tests/faults/history/check
-	tests/harness tests/harness/fakebroker tests/harness/jvm tests/harness/rocketclients tests/harness/spreadtest`
+
+	tests/broker/groups tests/cluster tests/faults/crash tests/faults/history tests/faults/history/check tests/faults/sim
+	tests/harness tests/harness/cgrouptest tests/harness/epochs tests/harness/fakebroker tests/harness/jvm
+	tests/harness/latewritetest tests/harness/mounts tests/harness/rocketclients tests/harness/sickdisk
+	tests/harness/site tests/harness/spreadtest tests/harness/testcache tests/harness/vm`
 
 func TestStructure_PublicPackagesAreListed(t *testing.T) {
 	for _, p := range list(t) {
