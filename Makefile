@@ -45,12 +45,12 @@ FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-quick build-race build-model build-plain run check test test-long stress lint docs etcd cross dist chart chart-push tidy clean clear-results help env
+.PHONY: all build build-quick build-race build-plain run check test test-long stress lint docs etcd cross dist chart chart-push tidy clean clear-results help env
 .PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
 .PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
 .PHONY: soak soak-stress soak-compat soak-long soak-vm soak-kubernetes soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
-.PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
+.PHONY: bench
 
 all: build
 
@@ -126,11 +126,6 @@ build-quick:
 build-race:
 	@mkdir -p $(BIN)/race
 	$(WITH_CGO) go build -race -o $(BIN)/race/ ./cmd/mortard
-
-# A broker that replaces flushes with a delay, for the benchmark. Nothing that it stores is durable.
-build-model:
-	@mkdir -p $(BIN)/model
-	go build -tags=$(TAGS),modeldisk -o $(BIN)/model/ ./cmd/mortard
 
 # tools/deps/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
 etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
@@ -495,27 +490,11 @@ soak-race: build build-race interop-deps $(NFPM) $(HELM) ## repeat the unit and 
 
 ##@ Benchmark
 
-BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
-
-# Only rows that are chosen by name can need the model.
-bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|steady|faults|failover|links] [PROFILE=1] [ARGS=--help]
-	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
-		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows '$(ROWS)') $(if $(PROFILE),--profile) $(ARGS)
-
-bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
-	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)
-
-bench-groups: build ## measure the cost of rebalances, members and groups: make bench-groups [ARGS='--rounds 5 rebalance']
-	go run ./bench/cmd/groupbench --mortard ./$(BIN)/mortard $(ARGS)
-
-bench-rocketmq: build ## compare the RocketMQ listener with RocketMQ's gRPC proxy: make bench-rocketmq [ARGS='--rounds 5']
-	go run ./bench/cmd/rocketbench --mortard ./$(BIN)/mortard $(ARGS)
-
-bench-peers: ## install NATS, NSQ, Redis and RabbitMQ to compare with: make bench-peers [PEERS='nats redis'] (Debian packages need root)
-	bench/peers/install.sh $(PEERS)
-
-bench-peers-test: ## test the benchmark drivers against the installed brokers
-	MORTARMQ_PEER_TESTS=1 go test -count=1 -timeout 30m -p 1 -v -run Real ./bench/peers ./bench
-
-bench-compare: ## compare performance with another commit: make bench-compare [BASE=ref] [ARGS='--count 20']
-	go run ./bench/cmd/benchcompare --base $(or $(BASE),HEAD) $(ARGS)
+# The model is a broker that replaces flushes with a delay. Only rows that are chosen by name can need it.
+bench: MODEL = $(if $(ROWS)$(ARGS),$(BIN)/model/mortard)
+bench: MODEL_TAGS = $(TAGS),modeldisk
+bench: build ## measure throughput and latency within 5 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=tail|steady|faults|jobs] [PROFILE=1] [ARGS=--help]
+	$(if $(MODEL),go build -tags=$(MODEL_TAGS) -o $(MODEL) ./cmd/mortard)
+	@go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard $(if $(MODEL),--model ./$(MODEL)) \
+		$(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') $(if $(PEERS),--peers $(PEERS)) \
+		$(if $(ROWS),--rows '$(ROWS)') $(if $(PROFILE),--profile) $(ARGS)
