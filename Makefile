@@ -45,14 +45,13 @@ FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-quick build-race build-plain run check test test-long stress lint docs etcd cross dist chart chart-push tidy clean clear-results help env
-.PHONY: quick unit unit-short unit-rest unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
-.PHONY: process commands brokers crash process-race kafka bulk compat compat-api examples
-.PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-stress soak-compat soak-long soak-vm soak-kubernetes soak-frameworks soak-variants soak-race soak-seeds soak-interop sim sim-long sim-mutants model-long
-.PHONY: bench
+.PHONY: help build build-race etcd run dist chart docs tidy env clean
+.PHONY: test lint lint-js ci stress unit unit-long unit-rest examples
+.PHONY: broker ports cluster faults operate upgrade bulk race
+.PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy
+.PHONY: sim sim-mutants soak soak-stress soak-seeds soak-long soak-vm soak-kubernetes soak-builds fuzz bench
 
-all: build
+.DEFAULT_GOAL := build
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
@@ -118,17 +117,14 @@ endef
 build: ## build mortard, mortarmq and mortarctl with io_uring, in bin/; DEBUG=1 adds what a debugger needs
 	$(call build-programs,mortard mortarmq mortarctl)
 
-# `make test` does without mortarctl, which links etcd's client, but leaves no outdated one behind.
-build-quick:
-	$(call build-programs,mortard mortarmq $(notdir $(wildcard $(BIN)/mortarctl)))
-
 # The broker with the race detector, for tests that start it.
 build-race:
 	@mkdir -p $(BIN)/race
 	$(WITH_CGO) go build -race -o $(BIN)/race/ ./cmd/mortard
 
-# tools/deps/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
-etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
+# `mortarmq cluster dev --groups 2` needs etcd. tools/deps/etcd pins the version. The build takes minutes, so its result
+# is kept until that module changes.
+etcd: $(if $(shell command -v etcd),,$(BIN)/etcd)
 
 $(BIN)/etcd: tools/deps/etcd/go.mod tools/deps/etcd/go.sum
 	@for try in 1 2 3 4 5; do \
@@ -138,9 +134,6 @@ $(BIN)/etcd: tools/deps/etcd/go.mod tools/deps/etcd/go.sum
 	GOFLAGS= go -C tools/deps/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
 	@touch $@
 
-build-plain: ## build every package without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
-
 run: CONFIGURED = $(MORTAR_CONFIG)$(findstring -config,$(ARGS))
 run: build ## start a broker on 127.0.0.1:7188 (WebSocket: 7192, Kafka: 9092, RocketMQ: 8081) with its data in ./data
 	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(CONFIGURED),,--listen-kafka auto) \
@@ -148,25 +141,17 @@ run: build ## start a broker on 127.0.0.1:7188 (WebSocket: 7192, Kafka: 9092, Ro
 		$(if $(MORTAR_LISTEN_WS)$(CONFIGURED),,--listen-ws auto) \
 		$(if $(MORTAR_LISTEN_ROCKETMQ)$(CONFIGURED),,--listen-rocketmq auto) $(ARGS)
 
-cross: ## build the CLI for macOS and Windows
-	for target in darwin/arm64 windows/amd64; do \
-		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build $(ARGS) -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
-	done
-
 dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
 	tools/release/dist $(NFPM) $(DIST) $(DIST_TARGETS)
 
 chart: $(HELM) ## package the Helm chart in dist/: make chart VERSION=v1.2.3 [IMAGE=registry.example/mortarmq:v1.2.3]
 	tools/release/package-chart $(HELM) $(DIST) '$(VERSION)' '$(IMAGE)'
 
-chart-push: $(HELM)
-	$(HELM) push $(DIST)/mortarmq-$(VERSION:v%=%).tgz '$(REGISTRY)'
-
 docs: build ## regenerate the reference pages from the code
 	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
 	MORTARMQ_UPDATE_DOCS=1 go test -C $(KAFKA_TESTS) -count=1 -run '^TestReference' ./...
 
-tidy: ## tidy the go.mod of every module
+tidy:
 	go mod tidy
 	go -C $(KAFKA_TESTS) mod tidy
 	go -C examples/orders mod tidy
@@ -181,17 +166,17 @@ clean: ## remove build output and cached tools
 
 ##@ Test and lint
 
-test: clear-results quick ## test the core, the packages that you changed, and real brokers briefly; needs only the README's prerequisites
+# This does without mortarctl, which links etcd's client, but leaves no outdated one behind. Go repeats only the packages
+# whose code, inputs or programs have changed; see tests/harness/testcache.
+test: $(TESTREPORT) ## test the core, the packages that you changed, and real brokers briefly; needs only the README's prerequisites
+	@rm -f $(REPORTS)/*.json $(REPORTS)/test.passed
+	$(call build-programs,mortard mortarmq $(notdir $(wildcard $(BIN)/mortarctl)))
+	changed=$$(tools/ci/changed-packages) && \
+		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/broker/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
+	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/operate/docs | $(call record,-docs)
 	@touch $(REPORTS)/test.passed
 	@$(TESTREPORT) omitted $(REPORTS)
 	@echo "make test: passed"
-
-check: build lint unit-short ## build, lint and run all unit tests in their short form
-
-clear-results:
-	@rm -f $(REPORTS)/*.json $(REPORTS)/test.passed
-
-test-long: sim sim-tests sim-mutants unit bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
 
 stress: build $(if $(filter -race,$(ARGS))$(MORTARMQ_TEST_RACE),build-race) ## repeat tests until one fails: make stress PKG=./engine RUN=TestName [COUNT=100] [JOBS=4] [ARGS=-race]
 	@$(if $(filter -race,$(ARGS)),$(WITH_CGO)) tools/ci/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
@@ -200,7 +185,7 @@ include .ci/stages.mk
 
 ci: $(TESTREPORT) ## after make test, run lint and all other tests and print each stage's time (installs packages; needs root or sudo)
 	@[ -f $(REPORTS)/test.passed ] || { echo "make ci needs a passed make test; run that first" >&2; exit 1; }
-	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(REPORTS)/unit.json $(REPORTS)/unit-short.json
+	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(REPORTS)/unit.json
 	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
 	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)
 
@@ -221,13 +206,11 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
-##@ Single test suites
+##@ Single suites
 
 # Process tests start mortard. They live under tests/, or under cmd/PROGRAM/tests/ if they need that program's internal
 # packages.
 UNIT = $$(go list ./... | grep -v /tests/)
-# The two development tools have the targets sim-tests and bench-tests.
-PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/bench(/|$$)')
 # `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
 # the others compile.
 CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/ledger ./engine/delivery \
@@ -235,7 +218,6 @@ CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/l
 	./protocol ./internal/batch
 # These check the style and the layering of all sources.
 SOURCE_CHECKS := ./tools/style ./tools/lint/imports
-PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
 # $(call packages-in,NAMES) has their packages in this module.
@@ -247,31 +229,27 @@ packages-in = $(addprefix ./,$(filter-out $(KAFKA_TESTS)%,$(call column,1,$(1)))
 packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
 
 INTEROP_TESTS := interop-go interop-kafka interop-heavy
-TESTS := quick unit unit-short unit-rest unit-long bench-tests race commands brokers crash process-race kafka bulk \
-	compat compat-api examples $(INTEROP_TESTS)
-$(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
+SUITES := broker ports cluster faults operate upgrade
+TESTS := test unit unit-long unit-rest $(SUITES) bulk race examples $(INTEROP_TESTS)
+$(TESTS) sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-compat soak-interop soak-long soak-vm soak-frameworks soak-variants soak-race stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-seeds soak-long soak-vm soak-builds stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
+DEFAULT_GOGC := -exec 'env -u GOGC'
 # With Go's default goal, the collector takes half of the unit tests' time, and a fifth of the compiler's.
-$(TESTS) unit-plain ring-plain sim sim-tests sim-long sim-mutants: export GOGC = 400
-build build-quick build-race build-plain lint fuzz cross: export GOGC = 400
+$(TESTS) sim sim-mutants build build-race lint fuzz: export GOGC = 400
 # The brokers of these tests keep the default.
-commands brokers kafka crash bulk process-race compat examples $(INTEROP_TESTS): private EXEC := -exec 'env -u GOGC'
+$(SUITES) bulk examples $(INTEROP_TESTS): private EXEC := $(DEFAULT_GOGC)
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
 unit unit-rest unit-long: PARALLEL := -parallel 16 -p 3
-# These are bound by the CPU, so more tests at once would only bring each closer to its time limit.
-unit-plain race: PARALLEL := -parallel 8 -p 2
-quick unit-short: PARALLEL := -parallel 16 -p 5
+test: private PARALLEL := -parallel 16 -p 5
 interop-go: PARALLEL := -parallel 3 -p 6
-# Brokers with the race detector fill two cores. More packages at once only make their tests miss deadlines.
-process-race: PARALLEL := -parallel 3 -p 2
-commands brokers: PARALLEL := -parallel 4 -p 3
+broker ports cluster operate: PARALLEL := -parallel 4 -p 3
 # Each history runs a cluster with a short lease. With more at once, a slow machine spends its time on elections.
-crash: PARALLEL := -parallel 4 -p 2
+faults: PARALLEL := -parallel 4 -p 2
 bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
@@ -283,81 +261,62 @@ RECORD = $(call record,)
 # Only `make soak` runs the tests named TestSoak. $(call skip,LISTS) skips them and the tests in those lists.
 skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 
-# Go repeats only the packages whose code, inputs or programs have changed; see tests/harness/testcache.
-quick: build-quick
-	changed=$$(tools/ci/changed-packages) && \
-		MORTARMQ_TEST_QUICK=1 $(GOTEST) -short $(call skip,bulk) ./tests/broker/smoke $(CORE) $(SOURCE_CHECKS) $$changed | $(RECORD)
-	$(GOTEST) -run '^Test(Manual|Makefile)_' ./tests/operate/docs | $(call record,-docs)
-
 unit: build ## run all unit tests at their full size
 	$(GOTEST) $(call skip) $(UNIT) | $(RECORD)
 
-# The engine's tests wait for the disk for minutes, so they start first and the other packages compile meanwhile.
-unit-short: build
-	$(GOTEST) -short $(call skip) ./engine $(PRODUCT_UNITS) | $(RECORD)
-
-# These two complete `make test`: the packages outside the core, and the tests that it shortened or skipped.
-unit-rest: build
-	$(GOTEST) $(call skip,bulk) $$(printf '%s\n' $(PRODUCT_UNITS) | grep -vxF "$$(go list $(CORE) $(SOURCE_CHECKS))") | $(RECORD)
-
-unit-long: build quick
-	shortened=$$($(TESTREPORT) shortened $(REPORTS)/quick.json) && \
+# These two complete `make test`: the tests that it shortened or skipped, and the packages outside the core. The
+# benchmark's tests start brokers, so fewer of them run at once.
+unit-long: build test
+	shortened=$$($(TESTREPORT) shortened $(REPORTS)/test.json) && \
 		$(GOTEST) $(call skip,bulk) $$shortened | $(RECORD)
 
-bench-tests: build
-	$(GOTEST) $(call skip) ./bench/... | $(RECORD)
+unit-rest: build
+	$(GOTEST) $(call skip,bulk) $$(printf '%s\n' $(UNIT) | grep -vxF "$$(go list $(CORE) $(SOURCE_CHECKS) ./bench/...)") | $(RECORD)
+	$(GOTEST) -parallel 8 -p 2 $(call skip) ./bench/... | $(call record,-bench)
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(call record,-plain)
 
-unit-plain: ring-plain ## test the disk backends and the broker as built without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) $(call skip) ./cmd/mortard ./cmd/mortard/internal/broker | $(RECORD)
+# Each folder of tests/ has a target. It leaves out what `make test`, `make bulk` and `make interop` run.
+UNLISTED = -count=1 $(call skip,bulk)
 
-ring-plain:
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
+broker: build ## test delivery, groups, memory and latency against real brokers
+	$(GOTEST) $(UNLISTED) $$(go list ./tests/broker/... | grep -v /smoke) | $(RECORD)
 
-# The packages in which most goroutines share state. The engine's loops meet the race detector in process-race.
+ports: build ## test Kafka, HTTP, RocketMQ, JavaScript, transports and logins
+	$(GOTEST) $(UNLISTED) ./tests/ports/... | $(RECORD)
+	cd $(KAFKA_TESTS) && $(GOTEST) -parallel 8 -p 2 $(UNLISTED) ./... | $(call record,-kafka)
+
+cluster: build ## test failovers, replica groups and the controller
+	$(GOTEST) $(UNLISTED) ./tests/cluster/... ./cmd/mortarctl/tests/... | $(RECORD)
+
+faults: build ## run the crash test, the history test and the simulator's own tests
+	$(GOTEST) $(UNLISTED) ./tests/faults/history/... ./tests/faults/crash/... | $(RECORD)
+	$(GOTEST) $(call skip) ./tests/faults/sim/... | $(call record,-sim)
+
+operate: build ## test the commands, restores, deploy/, the manual's examples and the harness
+	$(GOTEST) $(UNLISTED) ./tests/operate/... ./cmd/mortarmq/tests/... ./tests/harness/... | $(RECORD)
+
+upgrade soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+
+upgrade: build $(APIDIFF) ## check every release's data, and the last release's programs: make upgrade [ARGS='-run Data']
+	$(GOTEST) $(UNLISTED) ./tests/upgrade $(ARGS) | $(RECORD)
+
+bulk: build
+	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
+
+# The packages in which most goroutines share state. The engine's loops meet the race detector in real
+# brokers. Those fill two cores, so more tests at once would only miss their deadlines.
 RACE_UNITS := ./client ./client/internal/link ./net/native ./net/peer ./net/kafka ./net/kafka/internal/groups \
 	./net/gateway ./internal/budget ./ring
 
-race: build ## run the unit tests of the most concurrent packages with the race detector (needs gcc)
+RACE_PROCESSES = $(GOTEST) $(DEFAULT_GOGC) -parallel 3 -count=1 -run $(call tests-in,race)
+
+race: build build-race ## repeat the most concurrent packages and tests/race.txt with the race detector (needs gcc)
 	$(WITH_CGO) $(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
-
-# The release guard and the interop tests have targets of their own.
-process: commands brokers kafka crash bulk process-race ## test real broker processes
-
-UNLISTED = -count=1 $(call skip,bulk)
-# These packages test commands and fixtures, and put little concurrent load on a broker.
-COMMANDS := operate/(cli|deploy|docs|restore)|harness|restore|cluster/scaleout
-COMMAND_PROCESSES = $$(go list $(PROCESSES) | grep -E '/tests/($(COMMANDS))(/|$$)')
-BROKER_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(upgrade|faults|broker/smoke|$(COMMANDS))(/|$$)')
-
-commands: build ## test the command line, restores and the manual's examples
-	$(GOTEST) $(UNLISTED) $(COMMAND_PROCESSES) | $(RECORD)
-
-brokers: build ## run the process tests of clusters, groups, transports and gateways
-	$(GOTEST) $(UNLISTED) $(BROKER_PROCESSES) | $(RECORD)
-
-kafka: build ## run franz-go, sarama and kafka-go against brokers
-	cd $(KAFKA_TESTS) && $(GOTEST) $(UNLISTED) ./... | $(RECORD)
-
-process-race: build build-race ## repeat the tests of tests/race.txt with the race detector in the broker and the Go client (needs gcc)
-	$(WITH_CGO) $(GOTEST) -race -count=1 -run $(call tests-in,race) $(call packages-in,race) | $(RECORD)
-	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) -count=1 -run $(call tests-in,race) . | $(call record,-kafka)
-
-crash: build ## run the crash and history tests against the normal broker
-	$(GOTEST) $(UNLISTED) ./tests/faults/history/... ./tests/faults/crash/... | $(RECORD)
-
-bulk: build ## run the tests of tests/bulk.txt, one at a time
-	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
-
-compat compat-api soak-compat soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
-
-compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
-	$(GOTEST) -count=1 $(call skip) ./tests/upgrade $(ARGS) | $(RECORD)
-
-compat-api: $(APIDIFF)
-	$(GOTEST) -count=1 -run '^TestGoAPI' ./tests/upgrade | $(RECORD)
+	$(WITH_CGO) $(RACE_PROCESSES) -race $(call packages-in,race) | $(call record,-processes)
+	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(RACE_PROCESSES) . | $(call record,-kafka)
 
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
-examples: build ## vet and test the example programs (needs a C compiler)
+examples: build
 	cd examples/orders && export $(WITH_CGO) GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && $(GOTEST) -count=1 . | $(RECORD)
 
@@ -373,7 +332,7 @@ console-deps: interop-deps
 INTEROP_PATH = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))"
 INTEROP_GOTEST = $(INTEROP_PATH) $(GOTEST) -tags=$(TAGS),interop -count=1
 
-interop-go soak-race soak-kubernetes: export MORTARMQ_HELM = $(CURDIR)/$(HELM)
+interop-go soak-builds soak-kubernetes: export MORTARMQ_HELM = $(CURDIR)/$(HELM)
 
 interop-go: build interop-deps $(NFPM) $(HELM)
 	$(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop) | $(RECORD)
@@ -384,7 +343,8 @@ interop-kafka: build interop-deps
 interop-heavy: build interop-deps console-deps
 	$(INTEROP_GOTEST) -run $(call tests-in,heavy) $(call packages-in,heavy) | $(RECORD)
 
-lint-js: console-deps ## lint and type-check the JavaScript client, the console, the guides' workers and the test scripts
+# This covers the JavaScript client, the console, the guides' workers and the test scripts.
+lint-js: console-deps
 	tools/deps/rocketmq-clients lint
 	tools/deps/schemathesis lint
 	tools/lint/lint-guides $(TOOLS)
@@ -398,92 +358,91 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console,
 	npm --prefix net/gateway/console run lint
 	npm --prefix net/gateway/console run typecheck
 
-##@ Simulate
-
 SIM := go run ./tests/faults/sim/cmd/sim
 
-sim: ## simulate cluster runs; fail on a violation or insufficient fault coverage: make sim [SEEDS=2000]
-	$(SIM) --seeds $(or $(SEEDS),2000)
+sim: ## simulate cluster runs; fail on a violation or insufficient fault coverage: make sim [SEEDS=2000] [FIRST=1]
+	$(SIM) --seeds $(or $(SEEDS),2000) --first $(or $(FIRST),1) $(ARGS)
 
-sim-tests:
-	$(GOTEST) $(call skip) ./tests/faults/sim/... | $(RECORD)
-
-sim-long: model-long ## run model-long, then a long simulation: make sim-long SEEDS=200000 [FIRST=n] [ARGS='--workers 4']
-	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
-
-sim-mutants: ## check that the simulators detect injected bugs
+# The simulators must detect injected bugs.
+sim-mutants:
 	$(GOTEST) -tags=$(HOOK_TAGS) -count=1 -timeout 0 -run Mutants ./engine/cluster/replica ./wal/... | $(RECORD)
 	go run -tags=$(HOOK_TAGS) ./tests/faults/sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
-model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
-	go test -count=1 -timeout 0 -run Model ./engine/coord/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run RandomRuns ./engine/delivery/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/delivery -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
+##@ Before a release
 
-##@ Soak: fresh seeds, and tests that are too slow for CI
+SOAK_PARTS := soak-stress fuzz soak-seeds soak-long soak-vm soak-kubernetes soak-builds
 
-SOAK_PARTS := soak-stress fuzz soak-seeds soak-interop soak-compat soak-long soak-vm soak-kubernetes soak-frameworks soak-variants soak-race
-
-soak: ## make every target below in turn, or with ARGS only the first (installs packages): make soak [DURATION=30m] [FUZZTIME=5m]
+soak: ## run fresh seeds, fuzzing and the tests that are too slow for CI (installs packages): make soak [DURATION=30m] [FUZZTIME=5m]
 	$(INNER_MAKE) -k $(if $(ARGS),soak-stress,$(SOAK_PARTS)) FUZZTIME=$(FUZZTIME) SEEDS=$(or $(SEEDS),50)
 
-soak-stress: ## stress-test real brokers with fresh seeds: make soak-stress [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+soak-stress:
 	@mkdir -p $(BIN)
 	go run ./tests/faults/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
 
-fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
+fuzz:
 	tools/ci/fuzz build $(BIN)/fuzz
 	tools/ci/fuzz run $(BIN)/fuzz $(FUZZTIME)
 
-soak-seeds: ## run the simulator, the models and the cut connections with fresh seeds: make soak-seeds [FIRST=n]
-	first=$(or $(FIRST),$$(shuf -i 10000-1000000000 -n 1)) && echo "soak-seeds: FIRST=$$first" && \
-		$(INNER_MAKE) sim-long FIRST=$$first SEEDS=5000 MODEL_SEEDS=100 && \
-		go test -vet=off -count=1 -run Random ./internal/budget -first $$first && \
-		go test -vet=off -count=1 -run Cut ./tests/ports/transport -seed $$first
-
-soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
-	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200)
-	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200) --stalls
-	$(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(or $(SEEDS),200) --stalls --mix-with f8c48190
-	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
-	go test -v -tags=$(TAGS),interop -count=1 -timeout 0 -run '^TestSoakSchemathesis$$' ./tests/ports/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
+# The simulator and the models begin at the seed FIRST. The tests with real clients draw SEEDS seeds of their own.
+soak-seeds: FIRST := $(or $(FIRST),$(shell shuf -i 10000-1000000000 -n 1))
+soak-seeds: SEEDS ?= 200
+soak-seeds: SEEDED = go test -vet=off -count=1 -timeout 0
+soak-seeds: HISTORY = $(INTEROP_PATH) go run ./tests/faults/history/cmd/history --seeds $(SEEDS)
+soak-seeds: build interop-deps
+	$(SIM) --seeds 5000 --first $(FIRST)
+	$(SEEDED) -run Model ./engine/coord/group -args -steps 10000 -seeds 100 -first $(FIRST)
+	$(SEEDED) -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds 100 -first $(FIRST)
+	$(SEEDED) -run RandomRuns ./engine/delivery/ledger -args -model.steps 10000 -model.seeds 100 -model.first $(FIRST)
+	$(SEEDED) -run Letters_RandomLives ./engine/delivery -args -letters.steps 10000 -letters.seeds 100 -letters.first $(FIRST)
+	$(SEEDED) -run Random ./internal/budget -first $(FIRST)
+	$(SEEDED) -run Cut ./tests/ports/transport -seed $(FIRST)
+	$(HISTORY)
+	$(HISTORY) --stalls
+	$(HISTORY) --stalls --mix-with $(LAST_RELEASE)
+	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(SEEDS)
+	$(SEEDED) -v -tags=$(TAGS),interop -run '^TestSoakSchemathesis$$' ./tests/ports/httpapi -schemathesis.seed 0 -schemathesis.examples $(SEEDS)
 
 # Packages run one at a time, because many of these tests fill the machine, and others measure time.
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h -p 1
 SOAK_TESTS = $(SOAK_FLAGS) -v -tags=$(TAGS),interop -run '$(or $(value RUN),^TestSoak)'
 
-soak-compat: build console-deps $(APIDIFF) ## run the release guard with every release
-	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=$(TAGS),interop -parallel 16 $(call skip) ./tests/upgrade
+# PKG selects packages, and RUN tests. Those of the Kafka tests' module run even if others have failed.
+soak-long: PKG ?= $(call packages-with,TestSoak) ./$(KAFKA_TESTS)/...
+soak-long: HERE = $(filter-out ./$(KAFKA_TESTS)%,$(PKG))
+soak-long: THERE = $(patsubst ./$(KAFKA_TESTS)%,.%,$(filter ./$(KAFKA_TESTS)%,$(PKG)))
+soak-long: build console-deps $(APIDIFF)
+	status=0; export $(INTEROP_PATH); \
+		$(if $(HERE),go test $(SOAK_TESTS) $(HERE) || status=1;) \
+		$(if $(THERE),go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(THERE) || status=1;) \
+		exit $$status
 
-soak-long: build console-deps $(APIDIFF) ## run the TestSoak tests outside tests/ports/kafka: make soak-long [PKG=./tests/broker/memory] [RUN=TestSoakName]
-	$(INTEROP_PATH) go test $(SOAK_TESTS) $(or $(PKG),$(call packages-with,TestSoak))
-
-soak-vm: build ## run crowds against a broker in 512 MiB, under Debian's kernel in QEMU: make soak-vm [CROWDS=paused/kafka,groups]
+# CROWDS selects crowds, as in paused/kafka,groups.
+soak-vm: build
 	tools/deps/vm-deps $(BIN)/vm
 	MORTARMQ_TEST_VM=$(CURDIR)/$(BIN)/vm go test $(SOAK_FLAGS) -v -run '^TestSoakVM_' ./tests/broker/memory -crowds '$(CROWDS)'
 
-# The commit of the last release, from which the chart is upgraded.
+# The commit of the last release.
 LAST_RELEASE = $(shell grep -oP 'commit: "\K\w+' tests/upgrade/build_test.go | tail -1)
 
 soak-kubernetes: RELEASE = $(CURDIR)/$(BIN)/release-$(LAST_RELEASE)
-soak-kubernetes: build $(HELM) ## run the Helm chart under load on a Kubernetes cluster of its own (needs root): make soak-kubernetes [RUN=TestSoakName]
+soak-kubernetes: build $(HELM)
 	tools/deps/kube-deps $(BIN)/kubernetes
 	[ -x $(RELEASE)/mortard ] || { mkdir -p $(RELEASE)/source && git archive $(LAST_RELEASE) | tar -x -C $(RELEASE)/source && \
 		go -C $(RELEASE)/source build -buildvcs=false -o .. ./cmd/mortard ./cmd/mortarmq && rm -r $(RELEASE)/source; }
 	MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) MORTARMQ_TEST_RELEASE=$(RELEASE) \
 		go test -exec '$(CURDIR)/tools/ci/kube-cluster $(CURDIR)/$(BIN)/kubernetes' $(SOAK_TESTS) ./tests/operate/kubernetes
 
-soak-frameworks: build interop-deps ## run those of tests/ports/kafka, such as Flink and Connect through kills: make soak-frameworks [PKG=./costs] [RUN=TestSoakName]
-	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_TESTS) $(or $(PKG),./...)
-
-soak-variants: build build-plain cross ## build and test without io_uring, and build for other systems
-	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
-	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine
-
-soak-race: build build-race interop-deps $(NFPM) $(HELM) ## repeat the unit and process tests with the race detector
-	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -v /tests/)
-	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) ./tests/broker/smoke $(BROKER_PROCESSES) $(COMMAND_PROCESSES)
+# The tests again, without io_uring and with the race detector. The command is also built for other systems.
+soak-builds: PLAIN = GOFLAGS='$(PLAIN_GOFLAGS)'
+soak-builds: PROCESSES = $$(go list ./tests/... ./cmd/*/tests/... | grep -vE '/tests/(faults|upgrade)(/|$$)')
+soak-builds: build build-race interop-deps $(NFPM) $(HELM)
+	$(PLAIN) go build ./...
+	$(PLAIN) GOOS=darwin GOARCH=arm64 go build -o $(BIN)/darwin/arm64/ ./cmd/mortarmq
+	$(PLAIN) GOOS=windows GOARCH=amd64 go build -o $(BIN)/windows/amd64/ ./cmd/mortarmq
+	$(PLAIN) go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine ./engine/cluster $$(go list ./cmd/... ./net/gateway/... | grep -v /tests/)
+	$(PLAIN) go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine ./engine/cluster
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $(UNIT)
+	$(WITH_CGO) go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) $(PROCESSES)
 	MORTARMQ_TEST_RACE=1 go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -parallel 8 $(call skip) ./...
 	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=$(TAGS),interop \
 		-run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop)

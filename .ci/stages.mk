@@ -3,13 +3,13 @@
 
 # Tests that depend on the real clock run in this order, one stage at a time. Those that leave the CPU idle come early,
 # while there is background work to fill it.
-TIMED := build unit-long unit-rest bench-tests commands brokers kafka bulk interop-kafka interop-heavy compat \
-	interop-go crash race process-race ring-plain examples
+TIMED := build unit-long unit-rest operate broker cluster ports bulk interop-kafka interop-heavy upgrade interop-go \
+	faults race examples
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
 # Work that needs no clock runs at low priority, in two queues. The builds are in the order that tests need them.
-BUILDS := releases client-builds package-tools race-packages build-race compat-api lint-js
-CHECKS := lint sim-tests sim-mutants sim
+BUILDS := releases client-builds package-tools race-packages build-race lint-js
+CHECKS := lint sim-mutants sim
 
 STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(CHECKS)
 
@@ -17,22 +17,20 @@ STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(CHECKS)
 in-order = $(if $(word 2,$(1)),$(eval ci/$(word 2,$(1)): ci/$(word 1,$(1)))$(call in-order,$(wordlist 2,$(words $(1)),$(1))))
 $(foreach queue,TIMED DOWNLOADS BUILDS CHECKS,$(call in-order,$($(queue))))
 
-ci/commands ci/client-builds: ci/client-deps
+ci/operate ci/client-builds: ci/client-deps
 ci/bulk: ci/releases
 ci/interop-kafka: ci/client-builds
 ci/interop-go: ci/package-tools
-ci/race: ci/race-packages
-ci/process-race: ci/build-race
+ci/race: ci/race-packages ci/build-race
 
 # At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
 $(addprefix ci/,$(BUILDS) $(CHECKS)): private PRIORITY := nice -n 10
 ci/sim: private OPTIONS := SEEDS=1000
-ci/compat: private OPTIONS := ARGS='$$(call skip,bulk)"|^TestGoAPI"'
 
 .PHONY: ci $(STAGES) $(addprefix ci/,$(STAGES))
 
 # A stage does not repeat what `make test` or another stage makes.
-MADE_ELSEWHERE = $(filter-out $*,quick $(STAGES)) $(if $(filter client-deps,$*),,console-deps)
+MADE_ELSEWHERE = $(filter-out $*,test $(STAGES)) $(if $(filter client-deps,$*),,console-deps)
 
 $(addprefix ci/,$(STAGES)): ci/%:
 	-@tools/ci/stage $(REPORTS) $* $(PRIORITY) $(INNER_MAKE) -s $(addprefix -o ,$(MADE_ELSEWHERE)) $* $(OPTIONS)

@@ -45,7 +45,7 @@ jobs:
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --push .
       # Helm uses Docker's login.
       - name: Publish the chart
-        run: make chart-push DIST="$RUNNER_TEMP/chart" REGISTRY="oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+        run: .bin/helm-v*[0-9] push "$RUNNER_TEMP/chart/mortarmq-${VERSION#v}.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       # Last, so that a release exists only if its image and its chart do.
       - name: Publish the packages
         env:

@@ -19,7 +19,7 @@ func TestInteropHistory_EveryDriverKeepsEveryPromise(t *testing.T) {
 }
 
 // fewestWithEveryDriver returns a few plans of a lap that use every driver and a spread topic between them.
-// `make soak-interop` runs whole laps.
+// `make soak-seeds` runs whole laps.
 func fewestWithEveryDriver(lap []*Plan) []*Plan {
 	missing := map[*driver]bool{}
 	for _, p := range lap {

@@ -19,6 +19,13 @@ func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 		}
 		return n
 	}
+	sources := readFiles(t, ".", func(name string) bool { return strings.HasSuffix(name, "_test.go") })
+	countAnywhere := func(test string) (n int) {
+		for _, source := range sources {
+			n += strings.Count(source, "\nfunc "+test+"(")
+		}
+		return n
+	}
 	read := func(file string) string {
 		text, err := fs.ReadFile(repo, file)
 		if err != nil {
@@ -32,7 +39,7 @@ func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 			if fields := strings.Fields(line); len(fields) > 1 && !strings.HasPrefix(line, "#") {
 				dir, name := fields[0], fields[1]
 				// Other targets skip these names in every package.
-				if pattern := name + `\(`; count(dir, pattern) != 1 || count("*", pattern)+count("*/*", pattern) != 1 {
+				if count(dir, name+`\(`) != 1 || countAnywhere(name) != 1 {
 					t.Errorf("%s: %s must exist in %s and in no other package", list, name, dir)
 				}
 			}

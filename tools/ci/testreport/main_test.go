@@ -112,7 +112,7 @@ func TestSummary_NamesStagesOverTheirBudgetWithoutFailing(t *testing.T) {
 	pass := func(test string) result { return result{testID: testID{"a", test}, Outcome: "pass"} }
 	skipped := result{testID: testID{"a", "TestB"}, Outcome: "skip", Shortened: true}
 	if err := errors.Join(os.CopyFS(dir, times),
-		save(filepath.Join(dir, "quick.json"), []result{pass("TestA"), skipped}),
+		save(filepath.Join(dir, "test.json"), []result{pass("TestA"), skipped}),
 		save(filepath.Join(dir, "unit.json"), []result{pass("TestB"), pass("TestC")})); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +173,7 @@ func TestOmitted_GroupsSkipsByReasonAndCountsWhatIsLeft(t *testing.T) {
 		results = append(results, result{testID: testID{"a", "TestA/" + n}, Outcome: "skip", Reason: reason})
 	}
 	dir := t.TempDir()
-	if err := save(filepath.Join(dir, "quick.json"), results); err != nil {
+	if err := save(filepath.Join(dir, "test.json"), results); err != nil {
 		t.Fatal(err)
 	}
 	var source, out strings.Builder

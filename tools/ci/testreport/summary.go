@@ -16,7 +16,7 @@ import (
 const slowestShown = 25
 
 // quickTarget begins the names of the files in which `make test` saves its results.
-const quickTarget = "quick"
+const quickTarget = "test"
 
 // summarize reads what tools/ci/stage and the record command saved in dir.
 func summarize(out io.Writer, tree fs.FS, dir string, stages []string) error {
