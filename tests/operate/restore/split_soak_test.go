@@ -27,7 +27,7 @@ var (
 	splitClonedMB = flag.Int("split.cloned-mb", 50, "MB of compacted or delayed messages before the first pass")
 	splitFinalMB  = flag.Int("split.final-mb", 20, "MB that are published between the passes")
 	splitRounds   = flag.Int("split.rounds", 5, "interleaved measurements of each side")
-	splitModel    = flag.String("split.model", "", "a mortard from make build-model (default: the real disk)")
+	splitModel    = flag.String("split.model", "", "a mortard built with the tag modeldisk (default: the real disk)")
 )
 
 // TestSoakSplit_Costs prints what going from one shard to four costs. Run it with -v, alone.

@@ -140,6 +140,11 @@ func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 	deliver("job-3")
 	finishBackup()
 
+	// The worker exits with an error if an ACK is unconfirmed, and job-3 may have come over the revoked connection.
+	deliver("job-4")
+	await.True(t, "all jobs are acknowledged", func() bool {
+		return f.Metrics(0).Sum("mortarmq_group_due", `topic="jobs"`) == 0
+	})
 	check(t, worker.Stop(syscall.SIGTERM))
 	bench.Kill()
 	accept("other")
