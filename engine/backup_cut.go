@@ -16,6 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+// backupReadBytes is the size of one read from a segment.
+const backupReadBytes = 1 << 20
+
 // backupCut is what one backup copies. It is immutable. Snapshots are kept in memory; records are read from the
 // segments on request.
 type backupCut struct {
@@ -175,7 +178,7 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
 	}
 	r := backupRecordReader{engine: e, partition: &c.partitions[item], nextSeq: wal.Sequence(from)}
-	for uint64(r.nextSeq) < r.partition.Next && len(r.records)+segmentReadBytes <= maxBackupResponseBytes {
+	for uint64(r.nextSeq) < r.partition.Next && len(r.records)+backupReadBytes <= maxBackupResponseBytes {
 		full, err := pollReply(ctx, e, r.readNextChunk)
 		if err != nil {
 			return nil, err
@@ -199,7 +202,7 @@ type backupRecordReader struct {
 // readNextChunk reads the next chunk of records. The reply says whether the response is full.
 func (r *backupRecordReader) readNextChunk(reply func(full bool, err error)) {
 	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.nextSeq,
-		MaxBytes: segmentReadBytes}
+		MaxBytes: backupReadBytes}
 	r.engine.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadForBackup(req,
 		func(incarnation uint64, held bool) (again bool) {
 			full, err := r.appendChunk(req, incarnation, held)

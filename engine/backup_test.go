@@ -18,7 +18,7 @@ import (
 
 // backupPeer is a backup.Source. Like a client, it repeats a request that the engine refuses for now.
 type backupPeer struct {
-	*peer
+	*Peer
 	// before, if set, runs before each request.
 	before func(protocol.Backup)
 }
@@ -28,9 +28,9 @@ func (p backupPeer) Backup(_ context.Context, m protocol.Backup) ([]byte, error)
 		p.before(m)
 	}
 	for {
-		req := p.c.request()
-		p.in.Request(p.c, req, protocol.OpBackup, payloadOf(m.AppendFrame(nil)))
-		if result, err := p.c.answer(p.t, req); !errors.Is(err, protocol.CodeBackpressure) {
+		req := p.Client.NextRequest()
+		p.Ingress.Request(p.Client, req, protocol.OpBackup, PayloadOf(m.AppendFrame(nil)))
+		if result, err := p.Client.Answer(p.T, req); !errors.Is(err, protocol.CodeBackpressure) {
 			return result, err
 		}
 	}
@@ -46,33 +46,33 @@ func takeBackup(t *testing.T, dir string, source backupPeer, o backup.Options) *
 }
 
 // backupEngine returns an engine whose topic "t" has several segments.
-func backupEngine(t *testing.T) (e *Engine, p *peer, topic uint16) {
-	e = mustOpen(t, testOptions(t.TempDir()))
-	t.Cleanup(func() { mustClose(t, e) })
-	p = newPeer(t, e)
-	topic = p.declare("t", 1).TopicID
-	if _, err := p.publishN(topic, 0, 2500); err != nil {
+func backupEngine(t *testing.T) (e *Engine, p *Peer, topic uint16) {
+	e = MustOpen(t, SmallOptions(t.TempDir()))
+	t.Cleanup(func() { MustClose(t, e) })
+	p = NewPeer(t, e)
+	topic = p.Declare("t", 1).TopicID
+	if _, err := p.PublishN(topic, 0, 2500); err != nil {
 		t.Fatal(err)
 	}
 	return e, p, topic
 }
 
-func waitingTrims(e *Engine) int { return shard.Hooks(e.shards[0]).HeldTrimCount() }
+func waitingTrims(e *Engine) int { return shard.Hooks(e.Control().Shards[0]).HeldTrimCount() }
 
 func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	_, p, topic := backupEngine(t)
-	if _, err := p.publishBatch(testBatch(topic, 1, 10)); err != nil {
+	if _, err := p.PublishBatch(testBatch(topic, 1, 10)); err != nil {
 		t.Fatal(err)
 	}
-	large := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, maxBackupResponseBytes+1), Flags: uint16(protocol.DurabilityMemory)})
-	flush(p.in)
-	if _, err := p.result(large); err != nil {
+	large := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, MaxBackupResponseBytes+1), Flags: uint16(protocol.DurabilityMemory)})
+	Flush(p.Ingress)
+	if _, err := p.Result(large); err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
 		if m.Action == protocol.BackupState {
-			p.publishN(topic, 0, 1)
+			p.PublishN(topic, 0, 1)
 		}
 	}}, backup.Options{})
 
@@ -86,15 +86,15 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 		_, err := wal.DecodeRecord(record, &last)
 		return err
 	})
-	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != maxBackupResponseBytes+1 {
+	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != MaxBackupResponseBytes+1 {
 		t.Errorf("%d messages, the last one with sequence %d and %d bytes: %v", b.Messages(), last.Sequence, len(last.Value), err)
 	}
 }
 
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
-	e.backupServer.leaseDuration = time.Hour // only the backup's end may release the files
-	if e.shards.MinFreeDiskBytes() < 2*heldTrimsRoom {
+	e.SetBackupLease(time.Hour) // only the backup's end may release the files
+	if e.Control().Shards.MinFreeDiskBytes() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}
 	dir, purged := t.TempDir(), false
@@ -112,11 +112,11 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	}
 	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 
-	short := p.declare("short-lived", 1).TopicID
-	p.publishN(short, 0, 1)
+	short := p.Declare("short-lived", 1).TopicID
+	p.PublishN(short, 0, 1)
 	result = takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
 		if m.Action == protocol.BackupRecords {
-			p.remove("short-lived")
+			p.RemoveTopic("short-lived")
 		}
 	}}, backup.Options{})
 	if len(result.Partitions) != 2 || result.Messages() != 1 {
@@ -127,7 +127,7 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 		return n == 0 && err == nil
 	})
 
-	result = takeBackup(t, dir, backupPeer{peer: p}, backup.Options{})
+	result = takeBackup(t, dir, backupPeer{Peer: p}, backup.Options{})
 	files, _ := filepath.Glob(filepath.Join(dir, "topics", "*"))
 	if len(result.Partitions) != 1 || result.Partitions[0].First != 2501 || len(files) != 0 {
 		t.Errorf("partitions %+v, files %v", result.Partitions, files)
@@ -136,37 +136,37 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 
 func TestBackup_DeletionHeldUntilARestartIsFinishedByRecovery(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
-	p := newPeer(t, e)
-	p.publishN(p.declare("t", 1).TopicID, 0, 10)
-	if _, err := (backupPeer{peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin}); err != nil {
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
+	p := NewPeer(t, e)
+	p.PublishN(p.Declare("t", 1).TopicID, 0, 10)
+	if _, err := (backupPeer{Peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin}); err != nil {
 		t.Fatal(err)
 	}
-	p.remove("t")
-	mustClose(t, e)
-	defer mustClose(t, mustOpen(t, o))
+	p.RemoveTopic("t")
+	MustClose(t, e)
+	defer MustClose(t, MustOpen(t, o))
 	waitForTopicDirs(t, o)
 }
 
 func TestBackup_RespondsWithFewerRecordsWhenItsTimeRunsOut(t *testing.T) {
 	e, p, topic := backupEngine(t)
 	for range 4 {
-		published := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, segmentReadBytes/2)})
-		flush(p.in)
-		if _, err := p.result(published); err != nil {
+		published := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, BackupReadBytes/2)})
+		Flush(p.Ingress)
+		if _, err := p.Result(published); err != nil {
 			t.Fatal(err)
 		}
 	}
-	cut, err := e.takeBackupCut(t.Context())
+	cut, err := e.TakeBackupCut(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := cut.readRecords(t.Context(), e, 0, 1)
+	all, err := cut.ReadRecords(t.Context(), e, 0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	some, err := cut.readRecords(almostExpired{t.Context()}, e, 0, 1)
+	some, err := cut.ReadRecords(almostExpired{t.Context()}, e, 0, 1)
 	if err != nil || len(some) == 0 || len(some) >= len(all) || !bytes.HasPrefix(all, some) {
 		t.Errorf("got %d of %d bytes, want the first read's: %v", len(some), len(all), err)
 	}
@@ -180,7 +180,7 @@ func (almostExpired) Deadline() (time.Time, bool) { return time.Now().Add(time.S
 func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 	e, p, _ := backupEngine(t)
 	var cut protocol.BackupCut
-	source := backupPeer{peer: p}
+	source := backupPeer{Peer: p}
 	result, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin})
 	if err := errors.Join(err, cut.Decode(result)); err != nil {
 		t.Fatal(err)
@@ -196,13 +196,9 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 		}
 	}
 
-	e.backupServer.leaseDuration = time.Millisecond
-	e.backupServer.renewCutLease(cut.ID)
-	await.True(t, "the lease ends", func() bool {
-		e.backupServer.mu.Lock()
-		defer e.backupServer.mu.Unlock()
-		return len(e.backupServer.leasesByCutID) == 0
-	})
+	e.SetBackupLease(time.Millisecond)
+	e.RenewBackupLease(cut.ID)
+	await.True(t, "the lease ends", func() bool { return e.BackupLeaseCount() == 0 })
 	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 	if _, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupState, Cut: cut.ID}); !errors.Is(err, protocol.CodeBackupCutGone) {
 		t.Errorf("reading an expired cut: %v", err)
@@ -211,44 +207,44 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 
 func TestFence_RefusesWritesAcrossRestartsUntilItIsLifted(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.MetadataSnapshotRecords = 1
-	e := mustOpen(t, o)
-	defer func() { mustClose(t, e) }()
-	p := newPeer(t, e)
-	topic := p.declare("t", 1).TopicID
-	if _, err := p.publishN(topic, 0, 1); err != nil {
+	e := MustOpen(t, o)
+	defer func() { MustClose(t, e) }()
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 1).TopicID
+	if _, err := p.PublishN(topic, 0, 1); err != nil {
 		t.Fatal(err)
 	}
-	r := p.subscribe("g", topic)
-	m := r.next()
+	r := p.Subscribe("g", topic)
+	m := r.Next()
 	dir := t.TempDir()
-	takeBackup(t, dir, backupPeer{peer: p}, backup.Options{Final: true})
+	takeBackup(t, dir, backupPeer{Peer: p}, backup.Options{Final: true})
 	wantFenced := func(what string, err error) {
 		t.Helper()
 		if code, _ := protocol.CodeOf(err); !code.Retriable() || !strings.Contains(err.Error(), "mortarmq backup unfence") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	wantFenced("ACK", r.ack(&m))
+	wantFenced("ACK", r.Ack(&m))
 	for range 2 {
-		_, err := p.publishN(topic, 0, 1)
+		_, err := p.PublishN(topic, 0, 1)
 		wantFenced("PUB", err)
 		_, err = e.Declare(t.Context(), &protocol.Declare{Topic: []byte("new")})
 		wantFenced("DECLARE", err)
-		mustClose(t, e)
-		e = mustOpen(t, o)
-		p = newPeer(t, e)
+		MustClose(t, e)
+		e = MustOpen(t, o)
+		p = NewPeer(t, e)
 	}
-	if result := takeBackup(t, dir, backupPeer{peer: p}, backup.Options{}); !result.Final || result.Messages() != 1 {
+	if result := takeBackup(t, dir, backupPeer{Peer: p}, backup.Options{}); !result.Final || result.Messages() != 1 {
 		t.Errorf("a backup of the fenced broker has %d messages; final: %v", result.Messages(), result.Final)
 	}
 
-	if _, err := (backupPeer{peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupUnfence}); err != nil {
+	if _, err := (backupPeer{Peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupUnfence}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.publishN(topic, 1, 1); err != nil {
+	if _, err := p.PublishN(topic, 1, 1); err != nil {
 		t.Fatal(err)
 	}
-	p.declare("new", 1)
+	p.Declare("new", 1)
 }

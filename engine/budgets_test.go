@@ -12,9 +12,9 @@ import (
 
 func TestBudgets_AreSharedByTheShardsOfADevice(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	mustSucceed(t, os.Mkdir(volume.Dir(o.DataDir, 1), 0o750), os.Symlink("/proc", volume.Dir(o.DataDir, 2)))
-	if b := o.ioBudgetsByShard(4); b[0] != b[1] || b[0] == b[2] || b[0] != b[3] {
+	o := SmallOptions(t.TempDir())
+	MustSucceed(t, os.Mkdir(volume.Dir(o.DataDir, 1), 0o750), os.Symlink("/proc", volume.Dir(o.DataDir, 2)))
+	if b := o.IOBudgetsByShard(4); b[0] != b[1] || b[0] == b[2] || b[0] != b[3] {
 		t.Errorf("got %v, want only the third to differ", b)
 	}
 }
@@ -22,17 +22,17 @@ func TestBudgets_AreSharedByTheShardsOfADevice(t *testing.T) {
 func TestBudgets_ShardsOfOneDeviceScrubAtOneRate(t *testing.T) {
 	t.Parallel()
 	const shards, seconds = 4, 8
-	o, clock, disk := testOptions(t.TempDir()), &simClock{}, simdisk.New(simdisk.Options{})
+	o, clock, disk := SmallOptions(t.TempDir()), &SimClock{}, simdisk.New(simdisk.Options{})
 	o.Shards, o.JournalFileBytes, o.MaxRoundBytes = shards, 512<<10, 64<<10
 	// Each read counts as a second's worth, and passes follow one another.
-	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = minScrubBytesPerSecond, time.Millisecond, time.Millisecond
+	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = MinScrubBytesPerSecond, time.Millisecond, time.Millisecond
 	o.Clock, o.Stepped, o.Seed = clock, true, 1
 	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
 	reads := 0
 	disk.Inject(simdisk.Fault{Kind: ring.Read, Delay: 1, Hit: func() { reads++ }})
-	for ; clock.now < seconds*time.Second; clock.now += 10 * time.Millisecond {
+	for ; clock.Elapsed < seconds*time.Second; clock.Elapsed += 10 * time.Millisecond {
 		for range 10 {
 			e.Step()
 		}

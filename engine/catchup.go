@@ -230,7 +230,7 @@ func (n *Node) onLowSpaceTrialFrame(log int, c *catchupReceiver, f heldCatchupFr
 		return
 	}
 	if shards := n.shards(); log < len(shards) &&
-		shards.DeviceOf(log).BytesForMessages < 2*c.trialReceivedBytes-n.opts.Engine.spaceReserveBytes() {
+		shards.DeviceOf(log).BytesForMessages < 2*c.trialReceivedBytes-n.opts.Engine.SpaceReserveBytes() {
 		return // something else has filled the disk
 	}
 	c.isLowSpaceTrial, c.trialTransferComplete = false, true
@@ -287,9 +287,9 @@ func (n *Node) saveCatchupProgress(log int, c *catchupReceiver, then func()) {
 
 const catchupSaveRetryInterval = time.Second
 
-func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
+func (n *Node) shardDir(log int) string { return n.opts.Engine.ShardDir(log) }
 
-func (n *Node) wallMs() uint64 { return n.clusterTimekeeper.clock.Ms() }
+func (n *Node) wallMs() uint64 { return n.clusterTimekeeper.Clock().Ms() }
 
 // requestCatchup starts a new transfer by sending the source the next sequence of each of the log's streams.
 func (n *Node) requestCatchup(log int, c *catchupReceiver) {
@@ -379,7 +379,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
 	// If another log's catch-up has just started a reopening, that also loads this log's data.
 	if !n.reopener.inProgress {
-		n.reopenEngine(len(n.engine.Load().shards))
+		n.reopenEngine(len(n.engine.Load().Control().Shards))
 	}
 	n.reopener.whenOpen(func() {
 		// The log is complete again, so remove the file that records its unfinished catch-up.
@@ -390,7 +390,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 		n.logStates.getOrCreate(log).catchupUnfinished = false
 		if s := n.shard(log); s != nil {
 			s.ResumeLog()
-			n.engine.Load().coord.CatchupEnded(log)
+			n.engine.Load().Control().Coordinator.CatchupEnded(log)
 		}
 		n.stateMachine.CaughtUp(n.now(), log) // a fetch that needed this catch-up continues
 	})
@@ -448,7 +448,7 @@ func (n *Node) advanceCatchups(now time.Duration) (next time.Duration) {
 // them. It acts only on a non-voter that is short of disk space, so that the resync does not need space for two copies.
 func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
 	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter ||
-		n.shards().MinFreeDiskBytes() > n.opts.Engine.spaceReserveBytes() {
+		n.shards().MinFreeDiskBytes() > n.opts.Engine.SpaceReserveBytes() {
 		return
 	}
 	// Ask the stores again every second, because a reopened engine would not remember the request.

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,7 +36,7 @@ func (n *Node) onControlLoop(f func()) {
 
 func TestNode_RepeatedRequestsShareOneSnapshot(t *testing.T) {
 	t.Parallel()
-	said := &logLines{}
+	said := &LogLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.HistoryBytes, o.Lease, o.Engine.Shards = 64<<10, steadyLease, 1
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
@@ -81,7 +80,7 @@ func TestNode_RepeatedRequestsShareOneSnapshot(t *testing.T) {
 	}
 	waiting := func(s *catchupSender) bool { return s.awaitsSnapshots && s.flowControl.Unacknowledged() == 0 }
 	first := awaitSnapshots(waiting)
-	attempts := said.count("catchup.sending")
+	attempts := said.Count("catchup.sending")
 	for range 3 {
 		repeatRequest()
 		if awaitSnapshots(waiting) != first {
@@ -97,18 +96,11 @@ func TestNode_RepeatedRequestsShareOneSnapshot(t *testing.T) {
 	lostSnapshots.Store(false)
 	repeatRequest()
 	c.awaitInSync("afterwards", away)
-	if more := said.count("catchup.sending") - attempts; more > 0 {
+	if more := said.Count("catchup.sending") - attempts; more > 0 {
 		t.Errorf("the catch-up has begun %d more times", more)
 	}
 	c.stop(other)
 	c.commitAll(topic, messages+1, messages+5, 100)
-}
-
-// count returns how many lines have the text.
-func (l *logLines) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(strings.Join(l.text, ""), text)
 }
 
 func TestCatchupReceiver_RepeatsNoRequestWhileItStoresRounds(t *testing.T) {

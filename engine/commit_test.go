@@ -12,25 +12,25 @@ import (
 
 // busyClient records, for each response, whether a round was being written at that time.
 type busyClient struct {
-	*testClient
+	*Client
 	e    *Engine
 	busy map[uint64]bool
 }
 
 func (c busyClient) note(req uint64) {
-	for _, s := range c.e.shards {
+	for _, s := range c.e.Control().Shards {
 		c.busy[req] = c.busy[req] || shard.Hooks(s).UnflushedRoundCount() > 0
 	}
 }
 
 func (c busyClient) Complete(req uint64, frame []byte) {
 	c.note(req)
-	c.testClient.Complete(req, frame)
+	c.Client.Complete(req, frame)
 }
 
 func (c busyClient) CompleteRun(req uint64, frames []byte, size int) {
 	c.note(req)
-	c.testClient.CompleteRun(req, frames, size)
+	c.Client.CompleteRun(req, frames, size)
 }
 
 // A large next round is submitted before the responses for the previous one are sent. A small one is not, because the
@@ -46,14 +46,14 @@ func TestShard_SubmitsALargeRoundBeforeResponding(t *testing.T) {
 		{"small", 1 << 10, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			at := &simClock{now: time.Second}
+			at := &SimClock{Elapsed: time.Second}
 			w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
 			topic := w.topic("t", 1)
 			c := busyClient{w.c, w.e, map[uint64]bool{}}
 			publish := func(size int) uint64 {
-				req := w.c.request()
+				req := w.c.NextRequest()
 				w.in.Publish(c, req, &protocol.Pub{TopicID: topic, Value: bytes.Repeat([]byte{1}, size)})
-				flush(w.in)
+				Flush(w.in)
 				return req
 			}
 			first := publish(2 * wal.DefaultInlineRoundBytes)

@@ -31,9 +31,9 @@ func BenchmarkCompactionScaling(b *testing.B) {
 func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 	const batchMessages = 1000
 	o := DefaultOptions(b.TempDir())
-	o.Logger, o.RetentionEvery = testOptions("").Logger, 3*time.Second
-	e := mustOpen(b, o)
-	defer mustClose(b, e)
+	o.Logger, o.RetentionEvery = SmallOptions("").Logger, 3*time.Second
+	e := MustOpen(b, o)
+	defer MustClose(b, e)
 	k, value := openKeyed(b, e, "t"), make([]byte, 100)
 	publish := func(from, n int) {
 		var messages batch.Builder
@@ -41,13 +41,13 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 			messages.Add(&batch.Message{Key: fmt.Appendf(nil, "key-%010d", key), Value: value})
 		}
 		m := &protocol.PubBatch{TopicID: uint32(k.id), Batch: messages.Finish(nil, batch.None)}
-		if _, err := k.publishBatch(m); err != nil {
+		if _, err := k.PublishBatch(m); err != nil {
 			b.Fatal(err)
 		}
 	}
 	cpu := func() time.Duration {
-		shard.Hooks(e.shards[0]).RequestSweep()
-		await.True(b, "writeback ends", func() bool { return e.shardOf(k.id, 0).Stats().PendingBytes == 0 })
+		shard.Hooks(e.Control().Shards[0]).RequestSweep()
+		await.True(b, "writeback ends", func() bool { return ShardOf(e, k.id, 0).Stats().PendingBytes == 0 })
 		var usage unix.Rusage
 		if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
 			b.Fatal(err)
@@ -58,7 +58,7 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 		runtime.GC()
 		before, deadline := cpu(), time.Now().Add(10*time.Minute)
 		for start(); ; time.Sleep(250 * time.Millisecond) {
-			switch s := compactionNumbers(b, e, k.name); {
+			switch s := CompactionStats(b, e, k.name); {
 			case s.Survivors == uint64(keys) && s.Discarded == discarded:
 				return cpu() - before
 			case time.Now().After(deadline):
@@ -70,5 +70,5 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 		publish(from, batchMessages)
 	}
 	time.Sleep(o.RetentionEvery) // a pass leaves the newest messages alone
-	return measure(0, func() { k.set(compactEagerly) }), measure(1, func() { publish(keys/2, 1) })
+	return measure(0, func() { k.set(CompactEagerly) }), measure(1, func() { publish(keys/2, 1) })
 }

@@ -13,24 +13,24 @@ import (
 func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	t.Parallel()
 	const keys, size = 500, 2000
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("t", 1).TopicID
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 1).TopicID
 	await.True(t, "the topic is compacted", func() bool {
-		_, err := p.c.answer(t, p.post(settingsFrame("t", `{"compact":true}`)))
+		_, err := p.Client.Answer(t, p.Post(SettingsFrame("t", `{"compact":true}`)))
 		return err == nil
 	})
 	update := func(rounds, keys int) {
 		for range rounds {
 			var last uint64
 			for key := range keys {
-				last = p.send(protocol.Pub{TopicID: topic, Key: fmt.Append(nil, key), Value: make([]byte, size)})
+				last = p.Send(protocol.Pub{TopicID: topic, Key: fmt.Append(nil, key), Value: make([]byte, size)})
 			}
-			flush(p.in)
-			if _, err := p.result(last); err != nil {
+			Flush(p.Ingress)
+			if _, err := p.Result(last); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -38,14 +38,14 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	settlesWithin := func(most int64) {
 		t.Helper()
 		await.True(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
-			shard.Hooks(e.shards[0]).RequestSweep()
-			return stored(t, o) <= most
+			shard.Hooks(e.Control().Shards[0]).RequestSweep()
+			return SegmentBytes(t, o) <= most
 		})
 	}
 	update(20, keys)
 	settlesWithin(3*keys*size + o.SegmentMaxBytes)
 	update(40, keys/2) // the other keys' parcels must not keep the garbage that follows them
 	settlesWithin(3*keys*size + o.SegmentMaxBytes)
-	p.remove("t")
+	p.RemoveTopic("t")
 	settlesWithin(0)
 }

@@ -32,11 +32,11 @@ func (e *Engine) prepareStandaloneDataDir() (err error) {
 	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(0) }); err != nil {
 		return err
 	}
-	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxFeatureLevel())
+	e.layout, err = openLayout(o.DataDir, o.Shards, o.HighestFeatureLevel())
 	if err != nil {
 		return err
 	}
-	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFileName), e.layout.featureLevel()); err != nil {
+	if err := o.CheckFeatureLevel(filepath.Join(o.DataDir, layoutFileName), e.layout.featureLevel()); err != nil {
 		return err
 	}
 	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(e.layout.Journals) }); err != nil {
@@ -113,7 +113,7 @@ func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 	var failures []error
 	for _, path := range o.globDataFiles(".", wal.ReplicaStateName,
 		"journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
-		done, err := nocow.Ensure(path, o.spaceReserveBytes())
+		done, err := nocow.Ensure(path, o.SpaceReserveBytes())
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", path, err))
 		} else if done {

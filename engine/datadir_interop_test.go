@@ -70,14 +70,14 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 		t.Run(c.fs+" "+c.history, func(t *testing.T) {
 			const messages = 300
 			mount := mountImage(t, c.fs)
-			o := testOptions(filepath.Join(mount, "data"))
-			e := mustOpen(t, o)
-			topic := newPeer(t, e).declare("t", 1).TopicID
-			if _, err := newPeer(t, e).publishN(topic, 0, messages); err != nil {
+			o := SmallOptions(filepath.Join(mount, "data"))
+			e := MustOpen(t, o)
+			topic := NewPeer(t, e).Declare("t", 1).TopicID
+			if _, err := NewPeer(t, e).PublishN(topic, 0, messages); err != nil {
 				t.Fatal(err)
 			}
 			if backup := filepath.Join(mount, "backup"); c.history != "new" {
-				mustClose(t, e)
+				MustClose(t, e)
 				if c.history == "restored" { // the copy lacks the no-copy-on-write flag
 					runTool(t, "cp", "-a", "--sparse=never", "--reflink=never", o.DataDir, backup)
 					o.DataDir = backup
@@ -88,27 +88,27 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 					}
 					runTool(t, "cp", "-a", "--reflink=auto", o.DataDir, backup)
 				}
-				e = mustOpen(t, o)
+				e = MustOpen(t, o)
 			}
-			defer mustClose(t, e)
+			defer MustClose(t, e)
 
 			free := fillDisk(t, mount)
-			p := newPeer(t, e)
-			r := newPeer(t, e).subscribe("g", topic)
+			p := NewPeer(t, e)
+			r := NewPeer(t, e).Subscribe("g", topic)
 			for i := 1; i <= messages; i++ {
-				m := r.next()
+				m := r.Next()
 				wantValue(t, &m, i)
-				if err := r.ack(&m); err != nil {
+				if err := r.Ack(&m); err != nil {
 					t.Fatalf("ACK %d on a full disk: %v", i, err)
 				}
 			}
 			await.True(t, "publishes are refused", func() bool {
-				_, err := p.publishN(topic, messages, 1)
-				return err != nil && code(err) == protocol.CodeStorageHighWatermark
+				_, err := p.PublishN(topic, messages, 1)
+				return err != nil && ErrorCode(err) == protocol.CodeStorageHighWatermark
 			})
 			free()
 			await.True(t, "publishing resumes", func() bool {
-				_, err := p.publishN(topic, messages, 1)
+				_, err := p.PublishN(topic, messages, 1)
 				return err == nil
 			})
 		})
@@ -117,12 +117,12 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 
 func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 	mount := mountImage(t, "xfs")
-	o := testOptions(filepath.Join(mount, "data"))
-	mustClose(t, mustOpen(t, o))
+	o := SmallOptions(filepath.Join(mount, "data"))
+	MustClose(t, MustOpen(t, o))
 	runTool(t, "cp", "-a", "--reflink=always", o.DataDir, filepath.Join(mount, "backup"))
 	start := func() string {
 		var log strings.Builder
-		o.disableCopyOnWrite(slog.New(slog.NewTextHandler(&log, nil)))
+		o.DisableCopyOnWrite(slog.New(slog.NewTextHandler(&log, nil)))
 		return log.String()
 	}
 	free := fillDisk(t, mount)
@@ -134,5 +134,5 @@ func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 		return strings.Contains(start(), string(logevent.CopyOnWriteRemoved))
 	})
 	await.True(t, "a later start has nothing to do", func() bool { return start() == "" })
-	mustClose(t, mustOpen(t, o))
+	MustClose(t, MustOpen(t, o))
 }

@@ -20,21 +20,15 @@ import (
 type steppedBroker struct {
 	t             testing.TB
 	dir           string // of the one file that is not on the simulated disk
-	time          *simClock
+	time          *SimClock
 	disk          *simdisk.Disk
 	e             *Engine
 	in            *Ingress
-	c             *testClient
+	c             *Client
 	sub           protocol.SubResult
 	msgs          []protocol.Msg
 	nextHeartbeat time.Duration
 }
-
-// simClock is a simulated clock that keeps its time across restarts.
-type simClock struct{ now time.Duration }
-
-func (c *simClock) Now() time.Duration { return c.now }
-func (c *simClock) WallMs() uint64     { return uint64(1_800_000_000_000 + c.now.Milliseconds()) }
 
 // simDevice is the simulated disk as one loop of the engine uses it.
 type simDevice struct{ *simdisk.Queue }
@@ -53,19 +47,19 @@ func (d simDevice) Reason() string    { return "" }
 func (d simDevice) Close() error      { return nil }
 
 // openStepped starts a stepped broker on a simulated disk.
-func openStepped(t testing.TB, dir string, at *simClock, disk *simdisk.Disk) *steppedBroker {
+func openStepped(t testing.TB, dir string, at *SimClock, disk *simdisk.Disk) *steppedBroker {
 	t.Helper()
-	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: newTestClient()}
-	o := testOptions(dir)
+	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: NewClient()}
+	o := SmallOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes, o.Shards = 512<<10, 4, 64<<10, 2
 	o.Clock, o.Stepped, o.Seed, o.Latency = at, true, 1, stat.NewLatency(0)
 	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
-	w.e = mustOpen(t, o)
+	w.e = MustOpen(t, o)
 	w.in = w.e.NewIngress()
 	return w
 }
 
-func newSimDisk(seed uint64, at *simClock) *simdisk.Disk {
+func newSimDisk(seed uint64, at *SimClock) *simdisk.Disk {
 	return simdisk.New(simdisk.Options{Seed: seed, Now: at.Now, Latency: func(op *ring.Op, rng *rand.Rand) time.Duration {
 		return time.Duration(10+rng.IntN(100)) * time.Microsecond
 	}})
@@ -74,13 +68,13 @@ func newSimDisk(seed uint64, at *simClock) *simdisk.Disk {
 // runUntil runs the broker until ok returns true or the time limit passes, and reports whether ok was true.
 func (w *steppedBroker) runUntil(most time.Duration, ok func() bool) bool {
 	w.t.Helper()
-	end := w.time.now + most
+	end := w.time.Elapsed + most
 	for steps := 0; !ok(); steps++ {
 		if steps > 1_000_000 {
 			w.t.Fatal("the broker never comes to rest")
 		}
-		if w.sub.MemberID != 0 && w.time.now >= w.nextHeartbeat {
-			w.nextHeartbeat = w.time.now + time.Second
+		if w.sub.MemberID != 0 && w.time.Elapsed >= w.nextHeartbeat {
+			w.nextHeartbeat = w.time.Elapsed + time.Second
 			w.request(protocol.OpHeartbeat, (&protocol.Heartbeat{SubscriptionID: w.sub.SubscriptionID, MemberID: w.sub.MemberID,
 				MembershipEpoch: w.sub.MembershipEpoch, AssignmentEpoch: w.sub.AssignmentEpoch}).AppendFrame(nil))
 		}
@@ -96,10 +90,10 @@ func (w *steppedBroker) runUntil(most time.Duration, ok func() bool) bool {
 			next = min(next, due)
 		}
 		if next > end {
-			w.time.now = end
+			w.time.Elapsed = end
 			return ok()
 		}
-		w.time.now = max(w.time.now, next)
+		w.time.Elapsed = max(w.time.Elapsed, next)
 	}
 	return true
 }
@@ -107,7 +101,7 @@ func (w *steppedBroker) runUntil(most time.Duration, ok func() bool) bool {
 // drainPushed takes what the broker sends by itself; notices are confirmed.
 func (w *steppedBroker) drainPushed() {
 	for {
-		op, payload, n, err := protocol.ParseFrameV2(w.c.pushed)
+		op, payload, n, err := protocol.ParseFrameV2(w.c.Pushed)
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -115,7 +109,7 @@ func (w *steppedBroker) drainPushed() {
 			return
 		}
 		frame := append([]byte(nil), payload...)
-		w.c.pushed = w.c.pushed[n:]
+		w.c.Pushed = w.c.Pushed[n:]
 		switch op {
 		case protocol.OpMsg:
 			var m protocol.Msg
@@ -135,7 +129,7 @@ func (w *steppedBroker) drainPushed() {
 				})
 			}
 		case protocol.OpNotice:
-			m, confirm := confirmation(w.t, frame)
+			m, confirm := Confirmation(w.t, frame)
 			w.sub.AssignmentEpoch = max(w.sub.AssignmentEpoch, m.AssignmentEpoch)
 			w.request(protocol.OpControlAck, confirm)
 		default:
@@ -145,13 +139,13 @@ func (w *steppedBroker) drainPushed() {
 }
 
 func (w *steppedBroker) request(op protocol.Op, frame []byte) uint64 {
-	req := w.c.request()
-	w.in.Request(w.c, req, op, payloadOf(frame))
-	flush(w.in)
+	req := w.c.NextRequest()
+	w.in.Request(w.c, req, op, PayloadOf(frame))
+	Flush(w.in)
 	return req
 }
 
-func (w *steppedBroker) answered(req uint64) bool { return w.c.answers[req] != nil }
+func (w *steppedBroker) answered(req uint64) bool { return w.c.Answers[req] != nil }
 
 // call sends a request and waits for its response.
 func (w *steppedBroker) call(op protocol.Op, frame []byte) ([]byte, error) {
@@ -160,7 +154,7 @@ func (w *steppedBroker) call(op protocol.Op, frame []byte) ([]byte, error) {
 	if !w.runUntil(30*time.Second, func() bool { return w.answered(req) }) {
 		w.t.Fatalf("%v is never answered", op)
 	}
-	return w.c.answer(w.t, req)
+	return w.c.Answer(w.t, req)
 }
 
 // topic creates a topic of one partition, or with partitions 0 looks one up, and returns its id.
@@ -190,7 +184,7 @@ func (w *steppedBroker) join(group string, topic uint16) {
 func (w *steppedBroker) joinWith(sub protocol.Sub) {
 	w.t.Helper()
 	sub.Partition = protocol.AnyPartition
-	w.c, w.msgs, w.sub = newTestClient(), nil, protocol.SubResult{}
+	w.c, w.msgs, w.sub = NewClient(), nil, protocol.SubResult{}
 	b, err := w.call(protocol.OpSub, sub.AppendFrame(nil))
 	if err == nil {
 		err = w.sub.Decode(b)
@@ -262,7 +256,7 @@ func (w *steppedBroker) deadLetterAndVerify(what string) {
 		dropped, dlq, open := w.group("g")
 		w.t.Fatalf("%s: %d dropped, %d with a letter, %d open", what, dropped, dlq, open)
 	}
-	w.join(fmt.Sprint("look-", w.time.now), w.topic("$dlq.g", 0))
+	w.join(fmt.Sprint("look-", w.time.Elapsed), w.topic("$dlq.g", 0))
 	w.runUntil(10*time.Second, func() bool { return len(w.msgs) > 0 })
 	w.runUntil(time.Second, func() bool { return len(w.msgs) > 1 })
 	if len(w.msgs) != 1 {
@@ -286,12 +280,12 @@ func TestEngine_PowerCutsLeaveExactlyOneDeadLetter(t *testing.T) {
 }
 
 func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
-	at, dir := &simClock{}, t.TempDir()
+	at, dir := &SimClock{}, t.TempDir()
 	disk := newSimDisk(seed, at)
 	w := openStepped(t, dir, at, disk)
 	topic := w.topic("orders", 1)
-	w.in.Publish(w.c, w.c.request(), &protocol.Pub{TopicID: topic, Value: []byte(poisonMessage)})
-	flush(w.in)
+	w.in.Publish(w.c, w.c.NextRequest(), &protocol.Pub{TopicID: topic, Value: []byte(poisonMessage)})
+	Flush(w.in)
 	w.join("g", topic)
 	if !w.runUntil(10*time.Second, func() bool { return len(w.msgs) > 0 }) {
 		t.Fatal("the message never came")
@@ -307,7 +301,7 @@ func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
 	disk.OnStep(func(op *ring.Op) {
 		steps++
 		add := func(what string, d *simdisk.Disk) {
-			cuts = append(cuts, cut{d, at.now, fmt.Sprintf("before completion %d (%v), %s", steps, op.Kind, what)})
+			cuts = append(cuts, cut{d, at.Elapsed, fmt.Sprintf("before completion %d (%v), %s", steps, op.Kind, what)})
 		}
 		add("nothing kept", disk.Crash(nil))
 		add("killed", disk.Clone())
@@ -319,7 +313,7 @@ func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
 	if !w.runUntil(10*time.Second, func() bool { return w.answered(nack) }) {
 		t.Fatal("the NACK is never answered")
 	}
-	if _, err := w.c.answer(t, nack); err != nil {
+	if _, err := w.c.Answer(t, nack); err != nil {
 		t.Fatal(err)
 	}
 	w.runUntil(50*time.Millisecond, func() bool { return false })
@@ -328,7 +322,7 @@ func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
 		t.Fatalf("%d completions between the rejection and the end", steps)
 	}
 	for i, c := range cuts {
-		at.now = c.now // which is the time of all disks
+		at.Elapsed = c.now // which is the time of all disks
 		var again *simdisk.Disk
 		if i%3 == 0 { // the next start is cut short as well
 			n := 1 + rng.IntN(60)

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"log/slog"
+
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -8,16 +10,13 @@ import (
 // Device is one goroutine's access to the disk. *ring.Ring implements it; tests and simulations supply their own.
 type Device = runloop.Device
 
-// deviceWaiter returns a waiter with which synchronous code can wait for the operations that it submits to d.
-func deviceWaiter(d Device) runloop.DeviceWaiter { return runloop.DeviceWaiter{Device: d} }
-
 // runDiskOpAndWait submits an operation and waits for it.
 func runDiskOpAndWait(d Device, op ring.Op) (*ring.Op, error) {
 	done := false
 	op.Done = func(*ring.Op) { done = true }
 	d.Submit(&op)
 	for !done {
-		if err := deviceWaiter(d).WaitOne(); err != nil {
+		if err := (runloop.DeviceWaiter{Device: d}).WaitOne(); err != nil {
 			return &ring.Op{}, err
 		}
 	}
@@ -26,11 +25,7 @@ func runDiskOpAndWait(d Device, op ring.Op) (*ring.Op, error) {
 
 // openDevice opens a device for the goroutine that calls it.
 func (e *Engine) openDevice() (Device, error) {
-	open := e.opts.OpenDevice
-	if open == nil {
-		open = e.openRing
-	}
-	d, err := open()
+	d, err := e.opts.openDevice(e.log)
 	if err != nil {
 		return nil, err
 	}
@@ -40,15 +35,19 @@ func (e *Engine) openDevice() (Device, error) {
 	return d, nil
 }
 
-func (e *Engine) openRing() (Device, error) {
+// openDevice calls Options.OpenDevice, or opens a ring if that is nil.
+func (o *Options) openDevice(log *slog.Logger) (Device, error) {
+	if o.OpenDevice != nil {
+		return o.OpenDevice()
+	}
 	backend := ring.Auto
-	switch e.opts.IOBackend {
+	switch o.IOBackend {
 	case "uring":
 		backend = ring.Uring
 	case "pread":
 		backend = ring.Pread
 	}
-	r, err := ring.New(ring.Options{Backend: backend, Entries: ringEntries, Logger: e.log})
+	r, err := ring.New(ring.Options{Backend: backend, Entries: ringEntries, Logger: log})
 	if err != nil {
 		return nil, err
 	}

@@ -17,18 +17,6 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// remove deletes a topic.
-func (p *peer) remove(name string) {
-	p.t.Helper()
-	req := p.c.request()
-	del := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete}
-	p.in.Request(p.c, req, protocol.OpDeclare, payloadOf(del.AppendFrame(nil)))
-	flush(p.in)
-	if _, err := p.c.answer(p.t, req); err != nil {
-		p.t.Fatalf("deleting %s: %v", name, err)
-	}
-}
-
 // topicDirs returns the directories of topics in all shards, those of deletions under way included.
 func topicDirs(t testing.TB, o Options) (dirs []string) {
 	t.Helper()
@@ -73,57 +61,57 @@ func waitForTopicDirs(t testing.TB, o Options, topics ...uint16) {
 // moved its files. The next start removes them, in every journal, and finds nothing wrong with them.
 func TestEngine_DeletionResumesAfterACrash(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards = 2
-	var f faults
-	o.OpenDevice = f.open(t)
-	e := mustOpen(t, o)
-	p := newPeer(t, e)
-	topic := p.declare("t", 4).TopicID
+	var f Faults
+	o.OpenDevice = f.DeviceOpener(t)
+	e := MustOpen(t, o)
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 4).TopicID
 	for part := range uint16(4) {
-		req := p.send(protocol.Pub{TopicID: topic, Partition: part, Value: []byte("v")})
-		flush(p.in)
-		if _, err := p.result(req); err != nil {
+		req := p.Send(protocol.Pub{TopicID: topic, Partition: part, Value: []byte("v")})
+		Flush(p.Ingress)
+		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f.set(func(op *ring.Op) error {
+	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.Rename && strings.Contains(op.Path2, ".deleted-") {
 			return unix.EIO
 		}
 		return nil
 	})
-	p.remove("t")
+	p.RemoveTopic("t")
 	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	_ = e.Close(ctx) // the stores have failed, as they were meant to
-	f.set(nil)
+	f.Set(nil)
 
-	e = mustOpen(t, o)
+	e = MustOpen(t, o)
 	if ok, state := e.Healthy(); !ok || state != "serving" {
 		t.Errorf("after the crash: %v, %s", ok, state)
 	}
 	waitForTopicDirs(t, o)
-	mustClose(t, e)
+	MustClose(t, e)
 }
 
 // TestEngine_RefusesPublishesAfterTopicDeletion: they were checked while the topic was there.
 func TestEngine_RefusesPublishesAfterTopicDeletion(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards = 2
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p, other := newPeer(t, e), newPeer(t, e)
-	topic := p.declare("t", 2).TopicID
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p, other := NewPeer(t, e), NewPeer(t, e)
+	topic := p.Declare("t", 2).TopicID
 	var late []uint64
 	for part := range uint16(2) {
-		late = append(late, p.send(protocol.Pub{TopicID: topic, Partition: part, ProducerID: 7, ProducerSeq: 1, Value: []byte("late")}))
+		late = append(late, p.Send(protocol.Pub{TopicID: topic, Partition: part, ProducerID: 7, ProducerSeq: 1, Value: []byte("late")}))
 	}
-	other.remove("t")
-	flush(p.in)
+	other.RemoveTopic("t")
+	Flush(p.Ingress)
 	for _, req := range late {
-		if res, err := p.result(req); !isCode(err, protocol.CodeUnknownTopic) {
+		if res, err := p.Result(req); !isCode(err, protocol.CodeUnknownTopic) {
 			t.Errorf("a publish behind the deletion: %+v, %v", res, err)
 		}
 	}
@@ -139,44 +127,44 @@ func isCode(err error, want protocol.ErrorCode) bool {
 // deletions of topics, whose files are being made, written and moved at that time.
 func TestEngine_StopsWhateverItsStoresAreDoing(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards = 3
-	o.SegmentMaxBytes = minSegmentMaxBytes
+	o.SegmentMaxBytes = MinSegmentMaxBytes
 	const rounds = 5
 	for round := range uint64(rounds) {
-		e := mustOpen(t, o)
+		e := MustOpen(t, o)
 		if ok, state := e.Healthy(); !ok || state != "serving" {
 			t.Fatalf("start %d: %s", round, state)
 		}
-		keep := newPeer(t, e).declare("keep", 5).TopicID
+		keep := NewPeer(t, e).Declare("keep", 5).TopicID
 		var wg sync.WaitGroup
 		for worker := range uint64(2) {
 			rng := rand.New(rand.NewPCG(round, worker))
 			wg.Go(func() {
-				p := newPeer(t, e)
+				p := NewPeer(t, e)
 				for i := range 4 + rng.IntN(4) {
 					name := fmt.Sprintf("t-%d-%d-%d", round, worker, i)
-					topic := p.declare(name, 3).TopicID
+					topic := p.Declare(name, 3).TopicID
 					var last uint64
 					for range 10 + rng.IntN(200) {
-						p.send(protocol.Pub{TopicID: topic, Partition: uint16(rng.IntN(3)), Value: make([]byte, rng.IntN(4000))})
-						last = p.send(protocol.Pub{TopicID: keep, Partition: uint16(rng.IntN(5)), Value: make([]byte, rng.IntN(4000))})
+						p.Send(protocol.Pub{TopicID: topic, Partition: uint16(rng.IntN(3)), Value: make([]byte, rng.IntN(4000))})
+						last = p.Send(protocol.Pub{TopicID: keep, Partition: uint16(rng.IntN(5)), Value: make([]byte, rng.IntN(4000))})
 					}
-					flush(p.in)
+					Flush(p.Ingress)
 					if rng.IntN(2) == 0 {
-						if _, err := p.result(last); err != nil {
+						if _, err := p.Result(last); err != nil {
 							t.Errorf("publish: %v", err)
 						}
 					}
-					p.remove(name)
+					p.RemoveTopic(name)
 				}
 			})
 		}
 		wg.Wait()
-		mustClose(t, e)
+		MustClose(t, e)
 	}
-	e := mustOpen(t, o)
-	keep := newPeer(t, e).declare("keep", 5).TopicID
+	e := MustOpen(t, o)
+	keep := NewPeer(t, e).Declare("keep", 5).TopicID
 	waitForTopicDirs(t, o, keep)
-	mustClose(t, e)
+	MustClose(t, e)
 }

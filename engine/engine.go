@@ -12,6 +12,8 @@
 // They share nothing but committed rounds, which are immutable and reference-counted, and a few atomic counters. See
 // docs/internals/architecture.md for the path of a publish and of a delivery.
 //
+// Open starts a standalone broker. In a cluster, package cluster opens and drives the engine; see OpenMember.
+//
 // This package is part of the broker and is not meant for applications, which use package client.
 package engine
 
@@ -32,7 +34,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/throttle"
-	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -63,14 +64,14 @@ type Engine struct {
 	coord            *coord.Coordinator
 	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
 	clock      *wallclock.Clock
-	timekeeper *timekeeper
+	timekeeper *Timekeeper
 	// backgroundIOBudgets limit the background work of each shard.
 	backgroundIOBudgets []*throttle.Device
 	// backupServer serves the clients' BACKUP requests.
 	backupServer *backupServer
 	// layout is the content of a standalone broker's layout.json. After Open it belongs to the coordinator's goroutine.
 	layout   dataDirLayout
-	identity brokerIdentity
+	identity Identity
 	// loopSleepers are what idle loops block on: first the coordinator's, then one for each delivery loop. The slice is
 	// nil with Options.Stepped.
 	loopSleepers []*ring.Sleeper
@@ -83,9 +84,6 @@ type Engine struct {
 	mu      sync.Mutex
 	failure error // the first failure of a shard, a store or the coordinator
 	closed  bool
-	// earlierScrubStats holds, by shard, the scrub statistics of the engines that this node had open before. It is set
-	// before other goroutines can see the engine.
-	earlierScrubStats []wal.ScrubStats
 	// dedupRecoveryErr says why recovery could not restore all deduplication state, or is nil. It is set before other
 	// goroutines can see the engine.
 	dedupRecoveryErr error
@@ -109,8 +107,8 @@ func Open(opts Options) (*Engine, error) {
 	e.backupServer = newBackupServer(e)
 	var journals int
 	var reads *delivery.Replica
-	if c := opts.cluster; c != nil {
-		journals, e.clock, reads = c.logCount, c.clock, c.deliveryReplicaState // the cluster has agreed on the number
+	if c := opts.member; c != nil {
+		journals, e.clock, reads = c.LogCount, c.Clock, c.DeliveryReplicaState // the cluster has agreed on the number
 	} else {
 		if err := e.prepareStandaloneDataDir(); err != nil {
 			return nil, err
@@ -128,7 +126,7 @@ func Open(opts Options) (*Engine, error) {
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseFeatureLevel,
 		CheckLevel:              e.checkNodesSupportNewestLevel,
-		ClusterID:               func() [16]byte { return e.identity.connectResult().ClusterID },
+		ClusterID:               func() [16]byte { return e.identity.ConnectResult().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		FixedCountUser:          opts.FixedCountUser,
@@ -138,9 +136,9 @@ func Open(opts Options) (*Engine, error) {
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,
 		LoopStarted:             func(int) { runloop.DedicateThread("delivery") },
-		NodeID:                  opts.cluster.nodeID(),
-		Standby:                 opts.cluster != nil,
-		Alone:                   opts.cluster != nil && opts.cluster.Alone(),
+		NodeID:                  opts.member.nodeID(),
+		Standby:                 opts.member != nil,
+		Alone:                   opts.member != nil && opts.member.Alone(),
 		PartitionDefaultCount:   opts.PartitionDefaultCount,
 		DeliveryMaxAttempts:     opts.DeliveryMaxAttempts,
 		DeliveryLease:           opts.DeliveryLease,
@@ -159,7 +157,7 @@ func Open(opts Options) (*Engine, error) {
 		Latency:                 opts.Latency,
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
-		FollowClockSteps:        opts.cluster == nil,
+		FollowClockSteps:        opts.member == nil,
 	}, log, store, e.shardIndex, journals)
 	e.backgroundIOBudgets = opts.ioBudgetsByShard(journals)
 	e.partitionAccount = opts.Headroom.Open("delete unused topics or groups")
@@ -167,8 +165,8 @@ func Open(opts Options) (*Engine, error) {
 		Env: runloop.Env{
 			Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Simulated: opts.Stepped,
 		},
-		PinThreads: opts.PinShards, DiskReserveBytes: opts.spaceReserveBytes(),
-		MaxWritebackLagBytes: opts.maxWritebackLagBytes(), MaxUnflushedBytes: opts.maxUnflushedBytes(),
+		PinThreads: opts.PinShards, DiskReserveBytes: opts.SpaceReserveBytes(),
+		MaxWritebackLagBytes: opts.maxWritebackLagBytes(), MaxUnflushedBytes: opts.MaxUnflushedBytes(),
 		SnapshotEpoch: &e.epoch, Coordinator: e.coord, OnFailure: e.recordFailure,
 		OnQuarantine: e.onDamageFound, OnTopicsDropped: e.liftQuarantine,
 		Latency: opts.Latency, HasCommitInterval: opts.CommitInterval > 0, IOBudgets: e.backgroundIOBudgets,
@@ -190,14 +188,10 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	if e.timekeeper != nil {
-		e.timekeeper.start(func() *Engine { return e })
+		e.timekeeper.Start(func() *Engine { return e })
 	}
 	return e, nil
 }
-
-// shardDir returns a shard's directory: the data directory for the first, and for the others a subdirectory, which can
-// be a mount point.
-func (e *Engine) shardDir(i int) string { return volume.Dir(e.opts.DataDir, i) }
 
 func (e *Engine) startLoops() error {
 	if err := e.shards.Start(); err != nil {
@@ -234,7 +228,7 @@ func (e *Engine) Close(ctx context.Context) error {
 		return e.closeStepped()
 	}
 	if e.timekeeper != nil {
-		defer e.timekeeper.stop(ctx)
+		defer e.timekeeper.Stop(ctx)
 	}
 	e.stopCoord()
 	if err := runloop.AwaitShutdown(ctx, e.coordDone, "the coordinator"); err != nil {
@@ -283,8 +277,8 @@ func (e *Engine) recordFailure(err error) {
 	e.mu.Unlock()
 	if first {
 		e.coord.LogFailed(err.Error())
-		if c := e.opts.cluster; c != nil {
-			c.onDiskFailure(err)
+		if c := e.opts.member; c != nil {
+			c.OnDiskFailure(err)
 		}
 	}
 }

@@ -16,25 +16,25 @@ import (
 func TestFairness_LightPublishPassesAFullQueue(t *testing.T) {
 	for _, size := range []int{1000, 100 << 10} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			at := &simClock{}
+			at := &SimClock{}
 			latency := func(*ring.Op, *rand.Rand) time.Duration { return 100 * time.Microsecond }
 			w := openStepped(t, t.TempDir(), at, simdisk.New(simdisk.Options{Seed: 1, Now: at.Now, Latency: latency}))
-			defer mustClose(t, w.e)
+			defer MustClose(t, w.e)
 			quiet, _, busy := w.topic("quiet", 1), w.topic("other-shard", 1), w.topic("busy", 1)
-			s := w.e.shardOf(quiet, 0)
-			bulk, light, value := newPeer(t, w.e), newPeer(t, w.e), make([]byte, size)
+			s := ShardOf(w.e, quiet, 0)
+			bulk, light, value := NewPeer(t, w.e), NewPeer(t, w.e), make([]byte, size)
 			var accepted []uint64
 			fillQueue := func() {
 				for {
-					req := bulk.send(protocol.Pub{TopicID: busy, Value: value})
-					if bulk.c.answers[req] == nil {
+					req := bulk.Send(protocol.Pub{TopicID: busy, Value: value})
+					if bulk.Client.Answers[req] == nil {
 						accepted = append(accepted, req)
 						continue
 					}
-					if _, err := bulk.result(req); !errors.Is(err, protocol.CodeBackpressure) {
+					if _, err := bulk.Result(req); !errors.Is(err, protocol.CodeBackpressure) {
 						t.Fatalf("the busy topic got %v", err)
 					}
-					flush(bulk.in)
+					Flush(bulk.Ingress)
 					return
 				}
 			}
@@ -45,25 +45,25 @@ func TestFairness_LightPublishPassesAFullQueue(t *testing.T) {
 					t.Fatalf("the topics have queued %d and %d bytes", s.QueuedBytes(busy), s.QueuedBytes(quiet))
 				}
 				before := s.Stats().Rounds
-				req := light.send(protocol.Pub{TopicID: quiet, Value: value[:1000]})
-				flush(light.in)
-				if !w.runUntil(time.Minute, func() bool { return light.c.answers[req] != nil }) {
+				req := light.Send(protocol.Pub{TopicID: quiet, Value: value[:1000]})
+				Flush(light.Ingress)
+				if !w.runUntil(time.Minute, func() bool { return light.Client.Answers[req] != nil }) {
 					t.Fatal("the light publish got no response")
 				}
 				// One more round was already at the disk.
-				res, err := light.result(req)
+				res, err := light.Result(req)
 				if rounds := s.Stats().Rounds - before; err != nil || rounds > 3 || res.CommitSeq != res.Sequence {
 					t.Fatalf("light publish %d took %d rounds: %+v, %v", i, rounds, res, err)
 				}
 			}
-			if bulk.c.answers[accepted[25]] == nil {
+			if bulk.Client.Answers[accepted[25]] == nil {
 				t.Error("the light topic has starved the busy one")
 			}
-			if !w.runUntil(time.Minute, func() bool { return bulk.c.answers[accepted[len(accepted)-1]] != nil }) {
+			if !w.runUntil(time.Minute, func() bool { return bulk.Client.Answers[accepted[len(accepted)-1]] != nil }) {
 				t.Fatal("the backlog does not drain")
 			}
 			for i, req := range accepted {
-				if res, err := bulk.result(req); err != nil || res.Sequence != uint64(i+1) {
+				if res, err := bulk.Result(req); err != nil || res.Sequence != uint64(i+1) {
 					t.Fatalf("busy publish %d: %+v, %v", i+1, res, err)
 				}
 			}

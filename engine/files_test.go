@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -19,7 +18,7 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	var refused atomic.Int32
-	f.set(func(op *ring.Op) error {
+	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.Open && strings.Contains(op.Path, "/topics/") {
 			refused.Add(1)
 			return unix.EMFILE
@@ -30,16 +29,16 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 		for refused.Load() < 2 {
 			time.Sleep(time.Millisecond)
 		}
-		f.set(nil)
+		f.Set(nil)
 	}()
-	acked, err := p.publishN(topic, 0, 20<<10)
+	acked, err := p.PublishN(topic, 0, 20<<10)
 	if err != nil {
 		t.Fatalf("after %d: %v", acked, err)
 	}
 	if ok, state := e.Healthy(); !ok {
 		t.Errorf("state %q", state)
 	}
-	mustClose(t, e)
+	MustClose(t, e)
 	o.OpenDevice = nil
 	checkAll(t, o, "t", acked)
 }
@@ -47,11 +46,10 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 func TestEngine_OpenFilesAreShared(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ limit, stores, want int }{
-		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, minOpenFilesPerStore},
+		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, MinOpenFilesPerStore},
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},
 	} {
-		e := &Engine{opts: Options{MaxOpenFiles: c.limit}, shards: make(shard.Set, c.stores)}
-		if got := e.openFilesPerStore(); got != c.want {
+		if got := OpenFilesPerStore(c.limit, c.stores); got != c.want {
 			t.Errorf("%d descriptors for %d stores: %d each, want %d", c.limit, c.stores, got, c.want)
 		}
 	}

@@ -7,27 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
-
-// fullDisk fails everything that could need space that isn't allocated yet, as a disk does that something else has
-// filled. Rounds, marks and checkpoint tables are written over what is there.
-func fullDisk(op *ring.Op) error {
-	switch op.Kind {
-	case ring.Write, ring.Allocate, ring.Mkdir:
-		return unix.ENOSPC
-	case ring.Open:
-		if op.Flags&ring.Create != 0 {
-			return unix.ENOSPC
-		}
-	default:
-	}
-	return nil
-}
 
 // TestEngine_StartsOnAFullDisk starts on what a crash has left, with everything in the journal and no space to write
 // any of it to segments: it is delivered and acknowledged, publishes are refused, an orderly stop loses nothing either,
@@ -36,46 +19,46 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	const messages = 300
 	o := crashedWithEverythingInTheJournal(t, messages)
-	f := &faults{}
-	o.OpenDevice = f.open(t)
-	f.set(fullDisk)
+	f := &Faults{}
+	o.OpenDevice = f.DeviceOpener(t)
+	f.Set(FullDisk)
 	for start := range 2 {
-		e := mustOpen(t, o)
-		p := newPeer(t, e)
-		topic := p.declare("t", 1).TopicID
+		e := MustOpen(t, o)
+		p := NewPeer(t, e)
+		topic := p.Declare("t", 1).TopicID
 		// The engine learns of this kind of full disk from its first failed segment write.
 		await.True(t, "the engine notices the full disk", func() bool {
-			return e.shards.MinFreeDiskBytes() < 0
+			return e.Control().Shards.MinFreeDiskBytes() < 0
 		})
-		if _, err := p.publishN(topic, messages, 1); code(err) != protocol.CodeStorageHighWatermark {
+		if _, err := p.PublishN(topic, messages, 1); ErrorCode(err) != protocol.CodeStorageHighWatermark {
 			t.Fatalf("start %d: a publish on a full disk: %v, want 0x4004", start, err)
 		}
 		if ok, state := e.Healthy(); !ok || !strings.Contains(state, "full") {
 			t.Errorf("start %d: health is %v, %q", start, ok, state)
 		}
-		r := newPeer(t, e).subscribe([]string{"first", "second"}[start], topic)
+		r := NewPeer(t, e).Subscribe([]string{"first", "second"}[start], topic)
 		for i := 1; i <= messages; i++ {
-			m := r.next()
+			m := r.Next()
 			wantValue(t, &m, i)
-			if err := r.ack(&m); err != nil {
+			if err := r.Ack(&m); err != nil {
 				t.Fatalf("start %d: ACK: %v", start, err)
 			}
 		}
 		if start == 0 {
-			e.ClientClosed(r.c)
-			mustClose(t, e)
+			e.ClientClosed(r.Client)
+			MustClose(t, e)
 			continue
 		}
-		f.set(nil)
+		f.Set(nil)
 		acked := messages
 		await.Until(t, "publishing resumes", func() error {
-			n, err := p.publishN(topic, acked, 1)
+			n, err := p.PublishN(topic, acked, 1)
 			acked += n
 			return retryIfFull(err)
 		})
-		m := r.next()
+		m := r.Next()
 		wantValue(t, &m, acked)
-		mustClose(t, e)
+		MustClose(t, e)
 		checkAll(t, o, "t", acked)
 	}
 }
@@ -86,27 +69,27 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
 	o := crashedWithEverythingInTheJournal(t, messages)
-	f := &faults{}
-	o.OpenDevice = f.open(t)
-	f.set(fullDisk)
-	e := mustOpen(t, o)
-	r := newPeer(t, e).subscribe("g", newPeer(t, e).declare("t", 1).TopicID)
-	m := r.next()
-	err := r.ack(&m)
+	f := &Faults{}
+	o.OpenDevice = f.DeviceOpener(t)
+	f.Set(FullDisk)
+	e := MustOpen(t, o)
+	r := NewPeer(t, e).Subscribe("g", NewPeer(t, e).Declare("t", 1).TopicID)
+	m := r.Next()
+	err := r.Ack(&m)
 	acked := 0
-	for ; err == nil && acked < messages-1; err = r.ack(&m) {
+	for ; err == nil && acked < messages-1; err = r.Ack(&m) {
 		acked++
-		m = r.next()
+		m = r.Next()
 	}
-	if code(err) != protocol.CodeStorageHighWatermark {
+	if ErrorCode(err) != protocol.CodeStorageHighWatermark {
 		t.Fatalf("after %d ACKs, each in a round of its own: %v, want 0x4004", acked, err)
 	}
-	f.set(nil)
+	f.Set(nil)
 	await.Until(t, "ACKs are accepted again", func() error {
-		m = r.next() // each attempt takes a message
-		return retryIfFull(r.ack(&m))
+		m = r.Next() // each attempt takes a message
+		return retryIfFull(r.Ack(&m))
 	})
-	mustClose(t, e)
+	MustClose(t, e)
 }
 
 // crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a
@@ -114,20 +97,20 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	f, o, e, p, topic := openFaulty(t)
 	thaw := make(chan struct{})
-	f.set(func(op *ring.Op) error {
+	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.Write {
 			<-thaw // the store is blocked; the shard's own writes are of another kind
 		}
 		return nil
 	})
-	if acked, err := p.publishN(topic, 0, messages); err != nil {
+	if acked, err := p.PublishN(topic, 0, messages); err != nil {
 		t.Fatalf("after %d: %v", acked, err)
 	}
 	left := t.TempDir()
 	copyDir(t, o.DataDir, left)
-	f.set(nil)
+	f.Set(nil)
 	close(thaw)
-	mustClose(t, e)
+	MustClose(t, e)
 	o.DataDir = left
 	return o
 }

@@ -16,23 +16,24 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash |
 	protocol.FeatureGroupCopies
 
-// brokerIdentity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
+// Identity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
 // it, and any may read it.
 //
 // The level is reported as soon as every node has persisted it, a moment before it is committed. Otherwise the first
 // clients of a new broker would negotiate the base level for the life of their connections.
-type brokerIdentity struct {
+type Identity struct {
 	current atomic.Pointer[protocol.ConnectResult]
 }
 
-// update sets the cluster id, and raises the feature level if level is higher.
-func (i *brokerIdentity) update(level uint16, cluster [16]byte) {
-	if was := i.connectResult(); level > was.FeatureLevel || cluster != was.ClusterID {
+// Update sets the cluster id, and raises the feature level if level is higher.
+func (i *Identity) Update(level uint16, cluster [16]byte) {
+	if was := i.ConnectResult(); level > was.FeatureLevel || cluster != was.ClusterID {
 		i.current.Store(&protocol.ConnectResult{FeatureLevel: max(level, was.FeatureLevel), ClusterID: cluster})
 	}
 }
 
-func (i *brokerIdentity) connectResult() protocol.ConnectResult {
+// ConnectResult returns the response to a CONNECT of protocol version 2.
+func (i *Identity) ConnectResult() protocol.ConnectResult {
 	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Base)}
 	if current := i.current.Load(); current != nil {
 		r = *current
@@ -51,11 +52,4 @@ func (i *brokerIdentity) connectResult() protocol.ConnectResult {
 }
 
 // Handshake returns the response to a CONNECT of protocol version 2. Any goroutine may call it.
-func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.connectResult() }
-
-// Handshake is Engine.Handshake for a cluster node, whatever its role.
-func (n *Node) Handshake() protocol.ConnectResult {
-	r := n.identity.connectResult()
-	r.Features |= protocol.FeatureFollowerReads | protocol.FeatureTransfer
-	return r
-}
+func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.ConnectResult() }

@@ -12,16 +12,16 @@ import (
 // TestEngine_AFlushThatHangsTakesNoMoreMemory floods a broker whose journal's flush hangs: what has no place is refused
 // at once, the rest waits within the bounds there are, and is stored when the disk goes on.
 func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
-	o := testOptions(t.TempDir())
-	var f faults
-	o.OpenDevice = f.open(t)
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("t", 1).TopicID
+	o := SmallOptions(t.TempDir())
+	var f Faults
+	o.OpenDevice = f.DeviceOpener(t)
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 1).TopicID
 
 	goOn := make(chan struct{})
-	f.set(func(op *ring.Op) error {
+	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.WriteSync {
 			<-goOn
 		}
@@ -31,17 +31,17 @@ func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 	value := make([]byte, size)
 	reqs := make([]uint64, sent)
 	for i := range reqs {
-		reqs[i] = p.send(protocol.Pub{TopicID: topic, Value: value})
-		flush(p.in)
+		reqs[i] = p.Send(protocol.Pub{TopicID: topic, Value: value})
+		Flush(p.Ingress)
 	}
 	waiting := 0
-	p.c.mu.Lock()
+	p.Client.Mu.Lock()
 	for _, req := range reqs {
-		if p.c.answers[req] == nil {
+		if p.Client.Answers[req] == nil {
 			waiting++
 		}
 	}
-	p.c.mu.Unlock()
+	p.Client.Mu.Unlock()
 	// The limit covers the shard's queue, the round being written, the round being filled, and requests that were in
 	// transit when the bound was reached.
 	if most := maxQueuedBytes/size + 16; waiting == 0 || waiting > most {
@@ -50,14 +50,14 @@ func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)
-	if used := int64(m.HeapAlloc) + e.shardBufferPools[0].InUse(); used > 2*maxQueuedBytes+o.MemoryBytes {
+	if used := int64(m.HeapAlloc) + e.BufferPool(0).InUse(); used > 2*maxQueuedBytes+o.MemoryBytes {
 		t.Errorf("%d MiB of memory are in use", used>>20)
 	}
 	close(goOn)
-	f.set(nil)
+	f.Set(nil)
 	stored := 0
 	for _, req := range reqs {
-		switch _, err := p.result(req); {
+		switch _, err := p.Result(req); {
 		case err == nil:
 			stored++
 		case !errors.Is(err, protocol.CodeBackpressure):

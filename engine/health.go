@@ -5,7 +5,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
+
+// DiskStallTimeout is how long a flush may take before a standalone broker is unhealthy, and a leader steps down.
+const DiskStallTimeout = 2 * time.Second
 
 // Health is the condition of an engine. The zero value is one that serves everything.
 type Health struct {
@@ -68,7 +72,7 @@ func (e *Engine) servingHealth() Health {
 		return Health{Failure: metadataQuarantineText(e.coord.Registry().QuarantineReason(), e.quarantineReports)}
 	case e.coord.Trouble() != "":
 		return Health{Failure: e.coord.Trouble()}
-	case e.opts.cluster == nil && e.shards.PollWrites(0) > diskStallTimeout: // a node reports it in NodeStatus
+	case e.opts.member == nil && e.shards.PollWrites(0) > DiskStallTimeout: // a node reports it in its status
 		return Health{Failure: "a disk write has stalled: publishes are waiting for it"}
 	case len(e.quarantineReports) > 0:
 		return Health{

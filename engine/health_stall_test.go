@@ -12,15 +12,15 @@ import (
 
 func TestHealth_ReportsAStalledWriteButNoPause(t *testing.T) {
 	const pollEvery = 25 * time.Millisecond
-	at := &simClock{now: time.Second}
+	at := &SimClock{Elapsed: time.Second}
 	w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
-	topic, p := w.topic("t", 1), newPeer(t, w.e)
-	write := &w.e.opts.Latency.Shard(w.e.shardIndex(topic, 0)).OldestWrite
+	topic, p := w.topic("t", 1), NewPeer(t, w.e)
+	write := &w.e.Control().Options.Latency.Shard(ShardIndex(w.e, topic, 0)).OldestWrite
 	release := w.disk.Inject(simdisk.Fault{Kind: ring.WriteSync, Hang: true})
-	defer mustClose(t, w.e)
+	defer MustClose(t, w.e)
 	defer release()
-	p.send(protocol.Pub{TopicID: topic, Value: []byte("v")})
-	flush(p.in)
+	p.Send(protocol.Pub{TopicID: topic, Value: []byte("v")})
+	Flush(p.Ingress)
 	if !w.runUntil(time.Second, func() bool { return write.ID() != 0 }) {
 		t.Fatal("no write began")
 	}
@@ -28,17 +28,17 @@ func TestHealth_ReportsAStalledWriteButNoPause(t *testing.T) {
 	run := func(d time.Duration) {
 		write.Poll(pollEvery)
 		for range d / pollEvery {
-			at.now += pollEvery
+			at.Elapsed += pollEvery
 			write.Poll(pollEvery)
 		}
 	}
 
-	run(diskStallTimeout / 2)
-	at.now += time.Minute
+	run(DiskStallTimeout / 2)
+	at.Elapsed += time.Minute
 	if failure := w.e.Health().Failure; failure != "" {
 		t.Errorf("after a pause: %s", failure)
 	}
-	run(diskStallTimeout / 2)
+	run(DiskStallTimeout / 2)
 	if failure := w.e.Health().Failure; !strings.Contains(failure, "a disk write has stalled") {
 		t.Errorf("after a stall that spans the pause, the failure is %q", failure)
 	}

@@ -18,15 +18,15 @@ import (
 // storeDelayed leaves a topic with one delayed message that only the timer store has.
 func storeDelayed(t *testing.T, e *Engine, name string) {
 	k := openKeyed(t, e, name)
-	k.send(delayedPub(k.id, "delayed for "+name, monthMs))
+	k.Send(DelayedPub(k.id, "delayed for "+name, MonthMs))
 	for range 6 { // a segment ends only between rounds
 		k.fill(100, 1)
 	}
 	k.set(`{"retention_bytes":1}`)
-	await.True(t, "the message is copied", func() bool { return timerStored(t, e, name) == 1 })
-	original := filepath.Join(e.opts.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
+	await.True(t, "the message is copied", func() bool { return TimerStored(t, e, name) == 1 })
+	original := filepath.Join(e.Control().Options.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
 	await.True(t, "the trim has put the copy to use", func() bool {
-		shard.Hooks(e.shards[0]).RequestSweep()
+		shard.Hooks(e.Control().Shards[0]).RequestSweep()
 		_, err := os.Stat(original)
 		return os.IsNotExist(err)
 	})
@@ -43,9 +43,9 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 	}{
 		port.CompactedTopic: {
 			fill: func(t *testing.T, e *Engine, topic string) {
-				openKeyed(t, e, topic).fill(2*keys, keys).set(compactEagerly).awaitSurvivors(keys)
+				openKeyed(t, e, topic).fill(2*keys, keys).set(CompactEagerly).awaitSurvivors(keys)
 			},
-			valueOf: namedValue("a", 0),
+			valueOf: NamedValue("a", 0),
 			check: func(t *testing.T, e *Engine) {
 				if err := readKeyed(e, "b", keys); err != nil {
 					t.Error(err)
@@ -55,7 +55,7 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 		port.TimerTopic: {
 			fill: storeDelayed, valueOf: []byte("delayed for a"),
 			check: func(t *testing.T, e *Engine) {
-				if n := timerStored(t, e, "b"); n != 1 {
+				if n := TimerStored(t, e, "b"); n != 1 {
 					t.Errorf("topic b has %d delayed messages", n)
 				}
 			},
@@ -65,15 +65,15 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 		for _, action := range []string{"delete", "purge"} {
 			t.Run(hidden[1:]+"/"+action, func(t *testing.T) {
 				t.Parallel()
-				o := testOptions(t.TempDir())
+				o := SmallOptions(t.TempDir())
 				o.Shards, o.SegmentMaxBytes, o.RetentionEvery = 1, 256<<10, 20*time.Millisecond
-				e := mustOpen(t, o)
-				defer func() { mustClose(t, e) }()
+				e := MustOpen(t, o)
+				defer func() { MustClose(t, e) }()
 				c.fill(t, e, "a")
 				c.fill(t, e, "b")
-				dir := hiddenDir(e, hidden)
-				mustClose(t, e)
-				if !editSegments(t, dir, c.valueOf, flipValue) {
+				dir := HiddenDir(e, hidden)
+				MustClose(t, e)
+				if !EditSegments(t, dir, c.valueOf, flipValue) {
 					t.Fatal("no segment has the parcel")
 				}
 				dirs, _ := filepath.Glob(dir)
@@ -83,27 +83,27 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 				}
 
 				o.RetentionEvery = 24 * time.Hour // no regular check comes to help
-				e = mustOpen(t, o)
-				if err := e.checkNoQuarantine(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
+				e = MustOpen(t, o)
+				if err := e.CheckNoQuarantine(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
 					t.Fatalf("a backup of the damaged topic: %v", err)
 				}
-				p := newPeer(t, e)
+				p := NewPeer(t, e)
 				if action == "purge" {
 					mustPurge(t, p, "a")
 				} else {
-					p.remove("a")
+					p.RemoveTopic("a")
 				}
 				await.Until(t, "a backup succeeds", func() error {
-					_, err := backup.Take(t.Context(), t.TempDir(), backupPeer{peer: p}, backup.Options{})
-					if err != nil && code(err) != protocol.CodeBackupSourceDamaged {
+					_, err := backup.Take(t.Context(), t.TempDir(), backupPeer{Peer: p}, backup.Options{})
+					if err != nil && ErrorCode(err) != protocol.CodeBackupSourceDamaged {
 						t.Fatal(err)
 					}
 					return err
 				})
 				c.check(t, e)
-				mustClose(t, e)
-				e = mustOpen(t, o)
-				if err := e.checkNoQuarantine(); err != nil {
+				MustClose(t, e)
+				e = MustOpen(t, o)
+				if err := e.CheckNoQuarantine(); err != nil {
 					t.Errorf("after a restart: %v", err)
 				}
 				c.check(t, e)

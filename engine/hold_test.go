@@ -28,18 +28,18 @@ const (
 type steadyLoad struct {
 	*steppedBroker
 	id        uint16
-	publisher *testClient
+	publisher *Client
 	sent      time.Duration // the last publish
 }
 
 func newSteadyLoad(t *testing.T) *steadyLoad {
 	t.Helper()
-	at := &simClock{}
+	at := &SimClock{}
 	disk := simdisk.New(simdisk.Options{
 		Seed: 1, Now: at.Now, Latency: func(*ring.Op, *rand.Rand) time.Duration { return holdFlush },
 	})
-	l := &steadyLoad{steppedBroker: openStepped(t, t.TempDir(), at, disk), publisher: newTestClient()}
-	t.Cleanup(func() { mustClose(t, l.e) })
+	l := &steadyLoad{steppedBroker: openStepped(t, t.TempDir(), at, disk), publisher: NewClient()}
+	t.Cleanup(func() { MustClose(t, l.e) })
 	l.id = l.topic("t", 1)
 	l.subscribe("g")
 	return l
@@ -60,19 +60,19 @@ func (l *steadyLoad) credit(mode protocol.CreditMode, count uint16) {
 }
 
 func (l *steadyLoad) publish(p *protocol.Pub) {
-	l.in.Publish(l.publisher, l.publisher.request(), p)
-	flush(l.in)
+	l.in.Publish(l.publisher, l.publisher.NextRequest(), p)
+	Flush(l.in)
 }
 
 func (l *steadyLoad) pass(d time.Duration) { l.runUntil(d, func() bool { return false }) }
 
-func (l *steadyLoad) stats() ShardStats { return l.e.shardStats(l.e.shardIndex(l.id, 0)) }
+func (l *steadyLoad) stats() ShardStats { return l.e.ShardStats(ShardIndex(l.e, l.id, 0)) }
 
 // next publishes a message gap after the previous one, and returns its delivery, which must take one flush.
 func (l *steadyLoad) next(gap time.Duration) *protocol.Msg {
 	l.t.Helper()
-	l.pass(max(l.sent+gap-l.time.now, 0))
-	l.sent, l.msgs = l.time.now, nil
+	l.pass(max(l.sent+gap-l.time.Elapsed, 0))
+	l.sent, l.msgs = l.time.Elapsed, nil
 	l.publish(&protocol.Pub{TopicID: l.id, Value: []byte("x")})
 	if !l.runUntil(holdFlush, func() bool { return len(l.msgs) > 0 }) {
 		l.t.Fatal("a delivery took longer than one flush")
@@ -134,7 +134,7 @@ func (l *steadyLoad) confirmedWithin(d time.Duration, req uint64) {
 	if !l.runUntil(d, func() bool { return l.answered(req) }) {
 		l.t.Fatalf("the ACK is not confirmed within %v", d)
 	}
-	if _, err := l.c.answer(l.t, req); err != nil {
+	if _, err := l.c.Answer(l.t, req); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -220,7 +220,7 @@ func (l *steadyLoad) prepare() uint64 {
 
 // moveToFirstShard moves the load to the journal that has the metadata and Kafka's offsets.
 func (l *steadyLoad) moveToFirstShard() {
-	if l.e.shardIndex(l.id, 0) != 0 {
+	if ShardIndex(l.e, l.id, 0) != 0 {
 		l.id = l.topic("u", 1)
 		l.subscribe("h")
 	}
@@ -230,8 +230,8 @@ func TestHold_EndsWhenThePublisherStops(t *testing.T) {
 	t.Parallel()
 	l := newSteadyLoad(t)
 	req, spare := l.hold(1)
-	l.confirmedWithin(l.sent+holdLimit+2*holdFlush-l.time.now, req)
-	l.pass(l.sent + holdLimit + 2*holdFlush - l.time.now)
+	l.confirmedWithin(l.sent+holdLimit+2*holdFlush-l.time.Elapsed, req)
+	l.pass(l.sent + holdLimit + 2*holdFlush - l.time.Elapsed)
 	l.confirmedWithin(holdFlush, l.ackRanges(spare))
 }
 
@@ -283,7 +283,7 @@ func TestHold_EndsForALaterResponseThatIsAwaited(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newSteadyLoad(t)
 			l.id = l.topic("u", 2)
-			if l.e.shardIndex(l.id, 0) == 0 {
+			if ShardIndex(l.e, l.id, 0) == 0 {
 				l.id = l.topic("v", 2) // LEAVE writes to the first journal, which would end the hold by itself
 			}
 			l.subscribe("h")
@@ -315,11 +315,11 @@ func TestHold_CostsLittleIfThePublisherWaitsForConfirmations(t *testing.T) {
 	t.Parallel()
 	const n, gap = 3000, time.Millisecond
 	l := newSteadyLoad(t)
-	began := l.time.now
+	began := l.time.Elapsed
 	for range n {
 		l.confirmedWithin(holdLimit+holdFlush, l.ackRanges(l.next(gap)))
 	}
-	if took := l.time.now - began; took > n*gap*11/10 {
+	if took := l.time.Elapsed - began; took > n*gap*11/10 {
 		t.Errorf("%d messages took %v, want at most a tenth more than %v", n, took, n*gap)
 	}
 }
@@ -339,7 +339,7 @@ func (j holdJobs) deliveryTimes(t *testing.T, ack func(*steadyLoad, *protocol.Ms
 	for _, name := range []string{"u", "jobs"} {
 		l.id = l.topic(name, 1)
 	}
-	if l.e.shardIndex(l.id, 0) != l.e.shardIndex(other, 0) {
+	if ShardIndex(l.e, l.id, 0) != ShardIndex(l.e, other, 0) {
 		t.Fatal("the topics are on different shards")
 	}
 	if _, err := l.call(protocol.OpDeclare, (&protocol.Declare{
@@ -358,7 +358,7 @@ func (j holdJobs) deliveryTimes(t *testing.T, ack func(*steadyLoad, *protocol.Ms
 
 	var times []time.Duration
 	var unconfirmed []uint64
-	began, rounds := l.time.now, l.stats().Rounds
+	began, rounds := l.time.Elapsed, l.stats().Rounds
 	for at := time.Duration(0); at < 500*time.Millisecond; at += holdFlush / 2 {
 		if at%holdGap == 0 {
 			l.publish(&protocol.Pub{TopicID: other, Value: []byte("x")})
@@ -378,7 +378,7 @@ func (j holdJobs) deliveryTimes(t *testing.T, ack func(*steadyLoad, *protocol.Ms
 		}
 		l.pass(holdFlush / 2)
 		for _, m := range l.msgs {
-			times, unconfirmed = append(times, l.time.now-began), append(unconfirmed, ack(l, &m))
+			times, unconfirmed = append(times, l.time.Elapsed-began), append(unconfirmed, ack(l, &m))
 		}
 		l.msgs = nil
 		for len(unconfirmed) > 0 && (!j.awaitsConfirmation || l.answered(unconfirmed[0])) {
@@ -435,7 +435,7 @@ func TestHold_GroupsShareOneRound(t *testing.T) {
 		}
 		return l.stats().Rounds - before
 	}
-	l.c, l.sub = newTestClient(), protocol.SubResult{} // the last member reads its own connection
+	l.c, l.sub = NewClient(), protocol.SubResult{} // the last member reads its own connection
 	run(30)
 	if rounds := run(50); rounds != 50 {
 		t.Errorf("50 messages for %d groups took %d rounds", groups, rounds)
@@ -470,28 +470,28 @@ func TestHold_WorksWithInlineTurns(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
 	clock := new(manualClock)
 	o.Clock, o.Shards = clock, 1
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("t", 1).TopicID
-	r := newPeer(t, e).subscribe("g", topic)
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 1).TopicID
+	r := NewPeer(t, e).Subscribe("g", topic)
 	var req uint64
 	for seq := uint64(1); seq <= 60 || executed.Load() == 0; seq++ {
 		clock.ns.Add(int64(500 * time.Microsecond))
-		p.publishOne(topic, 1, seq)
-		m := r.next()
-		req = r.post(ackRangesOf(&m))
+		p.PublishOne(topic, 1, seq)
+		m := r.Next()
+		req = r.Post(ackRangesOf(&m))
 	}
-	if e.shardStats(0).HeldRounds == 0 {
+	if e.ShardStats(0).HeldRounds == 0 {
 		t.Error("no ACK was held")
 	}
 	await.True(t, "the last ACK is confirmed", func() bool {
 		clock.ns.Add(int64(holdLimit))
-		r.c.mu.Lock()
-		defer r.c.mu.Unlock()
-		return r.c.answers[req] != nil
+		r.Client.Mu.Lock()
+		defer r.Client.Mu.Unlock()
+		return r.Client.Answers[req] != nil
 	})
-	if _, err := r.c.answer(t, req); err != nil {
+	if _, err := r.Client.Answer(t, req); err != nil {
 		t.Error(err)
 	}
 }
@@ -500,7 +500,7 @@ func TestHold_ShutdownCommitsTheRound(t *testing.T) {
 	t.Parallel()
 	l := newSteadyLoad(t)
 	_, spare := l.hold(1)
-	mustClose(t, l.e)
+	MustClose(t, l.e)
 	l.steppedBroker = openStepped(t, l.dir, l.time, l.disk)
 	l.subscribe("g")
 	l.runUntil(time.Minute, func() bool { return len(l.msgs) > 0 })

@@ -28,26 +28,16 @@ func (d inlineDevice) Execute(op *ring.Op) {
 }
 
 func inlineOptions(dir string) (o Options, executed, delay *atomic.Int64) {
-	o = testOptions(dir)
+	o = SmallOptions(dir)
 	executed, delay = new(atomic.Int64), new(atomic.Int64)
 	o.OpenDevice = func() (Device, error) {
-		r, err := ring.New(ring.Options{Entries: ringEntries, Logger: o.Logger})
+		r, err := ring.New(ring.Options{Entries: RingEntries, Logger: o.Logger})
 		if err != nil {
 			return nil, err
 		}
 		return inlineDevice{r, executed, delay}, nil
 	}
 	return o, executed, delay
-}
-
-// publishOne publishes a message and waits for its response.
-func (p *peer) publishOne(topic uint16, producer, seq uint64) {
-	p.t.Helper()
-	req := p.send(protocol.Pub{TopicID: topic, ProducerID: producer, ProducerSeq: seq, Value: binary.BigEndian.AppendUint64(nil, seq)})
-	flush(p.in)
-	if _, err := p.result(req); err != nil {
-		p.t.Errorf("publish %d of producer %d: %v", seq, producer, err)
-	}
 }
 
 // repeatUntil generates load: it calls do, which must block on the engine, without pauses until it returns true.
@@ -62,44 +52,44 @@ func repeatUntil(t *testing.T, what string, do func() bool) {
 
 func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
-	e := mustOpen(t, o)
-	p := newPeer(t, e)
-	topic := p.declare("orders", 1).TopicID
+	e := MustOpen(t, o)
+	p := NewPeer(t, e)
+	topic := p.Declare("orders", 1).TopicID
 	seq := uint64(0)
 	repeatUntil(t, "publishes find the shard asleep", func() bool {
-		shard.Hooks(e.shards[0]).ClearSlowDisk()
+		shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
 		seq++
-		p.publishOne(topic, 1, seq)
+		p.PublishOne(topic, 1, seq)
 		return executed.Load() >= 20
 	})
-	if counts := e.shardStats(0).RoundsByFlushReason; counts["inline"] < 20 || counts["leader"] > 0 {
+	if counts := e.ShardStats(0).RoundsByFlushReason; counts["inline"] < 20 || counts["leader"] > 0 {
 		t.Errorf("rounds by reason: %v", counts)
 	}
-	mustClose(t, e)
+	MustClose(t, e)
 
-	e = mustOpen(t, o)
-	defer mustClose(t, e)
-	p = newPeer(t, e)
-	req := p.send(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: seq, Value: binary.BigEndian.AppendUint64(nil, seq)})
-	flush(p.in)
-	if res, err := p.result(req); err != nil || res.Sequence != seq || res.Flags != protocol.ResultFlagDeduplicated {
+	e = MustOpen(t, o)
+	defer MustClose(t, e)
+	p = NewPeer(t, e)
+	req := p.Send(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: seq, Value: binary.BigEndian.AppendUint64(nil, seq)})
+	Flush(p.Ingress)
+	if res, err := p.Result(req); err != nil || res.Sequence != seq || res.Flags != protocol.ResultFlagDeduplicated {
 		t.Errorf("the last one again, after a restart: %+v, %v", res, err)
 	}
 }
 
 func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 	o, executed, delay := inlineOptions(t.TempDir())
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("orders", 1).TopicID
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("orders", 1).TopicID
 	delay.Store(int64(2 * worstWrite))
 	seq := uint64(0)
-	s := e.shards[0]
+	s := e.Control().Shards[0]
 	repeatUntil(t, "slow writes stop the lending", func() bool {
-		shard.Hooks(e.shards[0]).ClearSlowDisk()
+		shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
 		seq++
-		p.publishOne(topic, 1, seq)
+		p.PublishOne(topic, 1, seq)
 		return shard.Hooks(s).InlineEverPaused()
 	})
 	if n := executed.Load(); n > 8 {
@@ -108,9 +98,9 @@ func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 	delay.Store(0)
 	n := executed.Load()
 	repeatUntil(t, "it goes on when the disk is quick again", func() bool {
-		shard.Hooks(e.shards[0]).ClearSlowDisk()
+		shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
 		seq++
-		p.publishOne(topic, 1, seq)
+		p.PublishOne(topic, 1, seq)
 		return executed.Load() > n
 	})
 }
@@ -118,32 +108,32 @@ func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 // What is sent would wait while the coordinator's or the loop's thread writes.
 func TestLend_NoInlineWritesDuringLargeDeliveries(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("orders", 1).TopicID
-	r := newPeer(t, e).subscribe("g", topic)
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("orders", 1).TopicID
+	r := NewPeer(t, e).Subscribe("g", topic)
 	seq, looked := uint64(0), 0
 	repeatUntil(t, "publishes beside large deliveries", func() bool {
-		req := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, 128<<10)})
-		flush(p.in)
-		if _, err := p.result(req); err != nil {
+		req := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, 128<<10)})
+		Flush(p.Ingress)
+		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
-		r.next()
-		if !e.coord.Streaming() { // the turn that sent it may not have ended
+		r.Next()
+		if !e.Control().Coordinator.Streaming() { // the turn that sent it may not have ended
 			return false
 		}
 		before := executed.Load()
 		seq++
-		p.publishOne(topic, 1, seq)
-		if after := executed.Load(); e.coord.Streaming() {
+		p.PublishOne(topic, 1, seq)
+		if after := executed.Load(); e.Control().Coordinator.Streaming() {
 			looked++
 			if after != before {
 				t.Fatalf("%d writes were made on lent threads", after-before)
 			}
 		}
-		r.next()
+		r.Next()
 		return looked == 5
 	})
 }
@@ -152,30 +142,30 @@ func TestLend_NoInlineWritesDuringLargeDeliveries(t *testing.T) {
 func TestLend_NoRequestIsForgotten(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
 	o.Shards = 2
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	topic := newPeer(t, e).declare("orders", 4).TopicID
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	topic := NewPeer(t, e).Declare("orders", 4).TopicID
 	var wg sync.WaitGroup
 	for id := range uint64(6) {
 		wg.Go(func() {
-			p := newPeer(t, e)
+			p := NewPeer(t, e)
 			for i := range uint64(150) {
 				switch i % 10 {
 				case 3:
-					p.declare("orders", 4)
+					p.Declare("orders", 4)
 				case 7: // a pipeline that is too large to run inline
 					var last uint64
 					for range inlineRequests * 2 {
-						last = p.send(protocol.Pub{TopicID: topic, Partition: uint16(id % 4), Value: make([]byte, 2048)})
+						last = p.Send(protocol.Pub{TopicID: topic, Partition: uint16(id % 4), Value: make([]byte, 2048)})
 					}
-					flush(p.in)
-					if _, err := p.result(last); err != nil {
+					Flush(p.Ingress)
+					if _, err := p.Result(last); err != nil {
 						t.Errorf("a pipeline: %v", err)
 					}
 				default:
-					req := p.send(protocol.Pub{TopicID: topic, Partition: uint16((id + i) % 4), Value: []byte("value")})
-					flush(p.in)
-					if _, err := p.result(req); err != nil {
+					req := p.Send(protocol.Pub{TopicID: topic, Partition: uint16((id + i) % 4), Value: []byte("value")})
+					Flush(p.Ingress)
+					if _, err := p.Result(req); err != nil {
 						t.Errorf("publish: %v", err)
 					}
 				}
@@ -192,15 +182,15 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 	for _, interval := range []time.Duration{0, time.Microsecond} {
 		o, executed, _ := inlineOptions(t.TempDir())
 		o.Shards, o.CommitInterval = 2, interval
-		e := mustOpen(t, o)
-		p, hooks := newPeer(t, e), shard.Hooks(e.shards[0])
-		topic := p.declare("orders", 1).TopicID
-		p.publishOne(topic, 1, 1)
+		e := MustOpen(t, o)
+		p, hooks := NewPeer(t, e), shard.Hooks(e.Control().Shards[0])
+		topic := p.Declare("orders", 1).TopicID
+		p.PublishOne(topic, 1, 1)
 		seq, before := uint64(1), executed.Load()
 		for range 20 {
 			seq++
 			hooks.SimulateContention()
-			p.publishOne(topic, 1, seq)
+			p.PublishOne(topic, 1, seq)
 		}
 		// The turn of the first publish may have ended late, and overwritten the first estimate.
 		if n := executed.Load() - before; n > 1 {
@@ -209,9 +199,9 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 		repeatUntil(t, "inline writes resume", func() bool {
 			seq++
 			hooks.ClearSlowDisk()
-			p.publishOne(topic, 1, seq)
+			p.PublishOne(topic, 1, seq)
 			return executed.Load() > before+1
 		})
-		mustClose(t, e)
+		MustClose(t, e)
 	}
 }

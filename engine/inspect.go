@@ -1,6 +1,11 @@
 package engine
 
-import "github.com/mortarmq/mortarmq/engine/coord"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
+)
 
 // Shards returns the number of shards that the data directory has. Any goroutine may call it.
 func (e *Engine) Shards() int { return len(e.shards) }
@@ -20,3 +25,6 @@ func (e *Engine) CompactionStalls() []coord.CompactionStall { return e.coord.Com
 // Losses returns the partitions that have lost compacted or delayed messages. It never blocks. Any goroutine may call
 // it.
 func (e *Engine) Losses() []coord.Loss { return e.coord.Losses() }
+
+// Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
+func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }

@@ -11,17 +11,17 @@ import (
 // The test checks only a lower bound, which a slow machine cannot break.
 func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
-	o.CommitInterval = maxCommitInterval
-	e := mustOpen(t, o)
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("orders", 1).TopicID
+	o.CommitInterval = MaxCommitInterval
+	e := MustOpen(t, o)
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("orders", 1).TopicID
 	seq, inline := uint64(0), 0
 	repeatUntil(t, "inline commits", func() bool {
-		shard.Hooks(e.shards[0]).ClearSlowDisk()
+		shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
 		seq++
 		began, before := time.Now(), executed.Load()
-		p.publishOne(topic, 1, seq)
+		p.PublishOne(topic, 1, seq)
 		if executed.Load() > before && time.Since(began) >= o.CommitInterval {
 			inline++
 		} else if executed.Load() > before {
@@ -33,7 +33,7 @@ func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 
 func TestOptions_CommitIntervalIsBounded(t *testing.T) {
 	t.Parallel()
-	for _, d := range []time.Duration{-time.Microsecond, maxCommitInterval + time.Microsecond} {
+	for _, d := range []time.Duration{-time.Microsecond, MaxCommitInterval + time.Microsecond} {
 		o := DefaultOptions("data")
 		o.CommitInterval = d
 		if err := o.Validate(); err == nil || !strings.Contains(err.Error(), "use 0 to 1000") {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -28,21 +27,21 @@ func BenchmarkQuietTopicBesideIDs(b *testing.B) {
 			if c.held > o.DedupMaxIDs {
 				o.DedupMaxIDs = 1 << 21
 			}
-			e := mustOpen(b, o)
-			defer mustClose(b, e)
-			p := newPeer(b, e)
-			quiet, ids := p.declare("quiet", 1).TopicID, idSource{peer: p, topic: p.declare("jobs", 1).TopicID}
+			e := MustOpen(b, o)
+			defer MustClose(b, e)
+			p := NewPeer(b, e)
+			quiet, ids := p.Declare("quiet", 1).TopicID, idSource{peer: p, topic: p.Declare("jobs", 1).TopicID}
 			for ids.count < c.held {
-				p.wantResponse(ids.add(protocol.MaxPubOnceCount, protocol.MaxDedupWindowMs), nil)
+				p.WantResponse(ids.add(protocol.MaxPubOnceCount, protocol.MaxDedupWindowMs), nil)
 			}
-			r, start, result := newPeer(b, e).subscribe("g", quiet), time.Now(), make(chan []time.Duration)
-			go func() { result <- r.sortedLatencies(c.ticks, start) }()
+			r, start, result := NewPeer(b, e).Subscribe("g", quiet), time.Now(), make(chan []time.Duration)
+			go func() { result <- r.SortedLatencies(c.ticks, start) }()
 			checkpoints := map[time.Time]bool{}
 			for tick := range c.ticks {
 				time.Sleep(time.Duration(tick)*time.Millisecond - time.Since(start))
 				sentAt := binary.BigEndian.AppendUint64(nil, uint64(time.Since(start)))
-				p.send(protocol.Pub{TopicID: quiet, Value: sentAt})
-				flush(p.in)
+				p.Send(protocol.Pub{TopicID: quiet, Value: sentAt})
+				Flush(p.Ingress)
 				if c.churnPerTick > 0 {
 					ids.add(c.churnPerTick, protocol.MinDedupWindowMs)
 				}
@@ -61,7 +60,7 @@ func BenchmarkQuietTopicBesideIDs(b *testing.B) {
 
 // idSource publishes messages with new ids.
 type idSource struct {
-	peer  *peer
+	peer  *Peer
 	topic uint16
 	count int
 }
@@ -70,22 +69,8 @@ func (s *idSource) add(n int, windowMs uint32) (req uint64) {
 	messages := make([]protocol.OnceMessage, n)
 	for i := range messages {
 		s.count++
-		messages[i] = onceMessage(fmt.Sprint(s.count), 1, 0)
+		messages[i] = OnceMessage(fmt.Sprint(s.count), 1, 0)
 		messages[i].WindowMs = windowMs
 	}
-	return s.peer.postOnce(s.topic, messages...)
-}
-
-// sortedLatencies receives n messages whose values say how long after start they were sent.
-func (r *reader) sortedLatencies(n int, start time.Time) (times []time.Duration) {
-	for range n {
-		m := r.next()
-		times = append(times, time.Since(start)-time.Duration(binary.BigEndian.Uint64(m.Value)))
-		r.post((&protocol.Ack{
-			SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
-			OwnershipEpoch: m.OwnershipEpoch,
-		}).AppendFrame(nil))
-	}
-	slices.Sort(times)
-	return times
+	return s.peer.PostOnce(s.topic, messages...)
 }

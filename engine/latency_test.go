@@ -15,7 +15,7 @@ import (
 
 // openTimed starts a stepped broker whose disk takes 1 to 3 ms, and now and then 10 ms.
 func openTimed(t *testing.T) *steppedBroker {
-	at := &simClock{}
+	at := &SimClock{}
 	latency := func(_ *ring.Op, rng *rand.Rand) time.Duration {
 		if rng.IntN(50) == 0 {
 			return 10 * time.Millisecond
@@ -23,22 +23,22 @@ func openTimed(t *testing.T) *steppedBroker {
 		return time.Duration(1000+rng.IntN(2000)) * time.Microsecond
 	}
 	w := openStepped(t, t.TempDir(), at, simdisk.New(simdisk.Options{Seed: 1, Now: at.Now, Latency: latency}))
-	t.Cleanup(func() { mustClose(t, w.e) })
+	t.Cleanup(func() { MustClose(t, w.e) })
 	return w
 }
 
 // timeRequest returns how long a client waits for the response to the request that send makes.
-func timeRequest(w *steppedBroker, p *peer, send func() uint64) time.Duration {
+func timeRequest(w *steppedBroker, p *Peer, send func() uint64) time.Duration {
 	w.t.Helper()
-	began, req := w.time.now, send()
-	flush(p.in)
-	if !w.runUntil(time.Minute, func() bool { return p.c.answers[req] != nil }) {
+	began, req := w.time.Elapsed, send()
+	Flush(p.Ingress)
+	if !w.runUntil(time.Minute, func() bool { return p.Client.Answers[req] != nil }) {
 		w.t.Fatal("the request got no response")
 	}
-	if _, err := p.c.answer(w.t, req); err != nil {
+	if _, err := p.Client.Answer(w.t, req); err != nil {
 		w.t.Fatal(err)
 	}
-	return w.time.now - began
+	return w.time.Elapsed - began
 }
 
 func wantPercentiles(t *testing.T, reported stat.Distribution, seen []time.Duration) {
@@ -60,19 +60,19 @@ func TestLatency_AQuietTopicsPercentilesAreWhatItsClientSees(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := openTimed(t)
 			quiet, _, busy := w.topic("quiet", 1), w.topic("other-shard", 1), w.topic("busy", 1)
-			bulk, light, value := newPeer(t, w.e), newPeer(t, w.e), make([]byte, 8000)
+			bulk, light, value := NewPeer(t, w.e), NewPeer(t, w.e), make([]byte, 8000)
 			var seen []time.Duration
 			for range 200 {
-				for w.e.shardOf(busy, 0).QueuedBytes(busy) < backlogBytes {
-					bulk.send(protocol.Pub{TopicID: busy, Value: value})
-					flush(bulk.in)
+				for ShardOf(w.e, busy, 0).QueuedBytes(busy) < backlogBytes {
+					bulk.Send(protocol.Pub{TopicID: busy, Value: value})
+					Flush(bulk.Ingress)
 				}
 				seen = append(seen, timeRequest(w, light, func() uint64 {
-					return light.send(protocol.Pub{TopicID: quiet, Value: value[:100]})
+					return light.Send(protocol.Pub{TopicID: quiet, Value: value[:100]})
 				}))
 			}
 			w.runUntil(5*time.Second, func() bool { return false }) // the backlog drains
-			latency := w.e.opts.Latency
+			latency := w.e.Control().Options.Latency
 			reported := latency.Topics.Publish.Find(quiet).Load()
 			wantPercentiles(t, reported, seen)
 			if backlogged := latency.Totals().Backlogged; (backlogged > 0) != (backlogBytes > 0) {
@@ -88,7 +88,7 @@ func TestLatency_AQuietTopicsPercentilesAreWhatItsClientSees(t *testing.T) {
 
 func TestLatency_CountsPublishesWithDeduplication(t *testing.T) {
 	w := openTimed(t)
-	topic, p := w.topic("jobs", 1), newPeer(t, w.e)
+	topic, p := w.topic("jobs", 1), NewPeer(t, w.e)
 	var seen []time.Duration
 	for i := range 100 {
 		var b batch.Builder
@@ -99,11 +99,11 @@ func TestLatency_CountsPublishesWithDeduplication(t *testing.T) {
 			Messages: []protocol.OnceMessage{{WindowMs: 60_000, Batch: b.Finish(nil, batch.None)}},
 		}
 		seen = append(seen, timeRequest(w, p, func() uint64 {
-			req := p.c.request()
-			p.in.Request(p.c, req, protocol.OpPubOnce, payloadOf(m.AppendFrame(nil)))
+			req := p.Client.NextRequest()
+			p.Ingress.Request(p.Client, req, protocol.OpPubOnce, PayloadOf(m.AppendFrame(nil)))
 			return req
 		}))
 	}
-	wantPercentiles(t, w.e.opts.Latency.Topics.Publish.Find(topic).Load(), seen)
-	wantPercentiles(t, w.e.opts.Latency.Totals().Publish, seen)
+	wantPercentiles(t, w.e.Control().Options.Latency.Topics.Publish.Find(topic).Load(), seen)
+	wantPercentiles(t, w.e.Control().Options.Latency.Totals().Publish, seen)
 }

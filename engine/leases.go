@@ -14,12 +14,3 @@ func (e *Engine) SaveLeases(ctx context.Context) error {
 		return ctx.Err()
 	}
 }
-
-// SaveLeases calls Engine.SaveLeases on a leader, and does nothing on another node. A leadership transfer saves the
-// leases without this call.
-func (n *Node) SaveLeases(ctx context.Context) error {
-	if e := n.servingEngine.Load(); e != nil {
-		return e.SaveLeases(ctx)
-	}
-	return nil
-}

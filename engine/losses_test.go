@@ -18,47 +18,47 @@ const jobsPerPartition = 20
 // moveJobsToTimerStore returns a stopped broker of two shards. Retention has moved the delayed jobs of topic 1, "t", to
 // the timer store, which is topic 2. Partition 0 is in shard 1, and partition 1 in shard 0.
 func moveJobsToTimerStore(t *testing.T, keepsSegments bool) Options {
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards, o.RetentionEvery = 2, 30*time.Millisecond
-	e := mustOpen(t, o)
-	p := newPeer(t, e)
-	p.declare("t", 2)
+	e := MustOpen(t, o)
+	p := NewPeer(t, e)
+	p.Declare("t", 2)
 	for i := range uint16(2 * jobsPerPartition) {
-		job := delayedPub(1, "later", monthMs)
+		job := DelayedPub(1, "later", MonthMs)
 		job.Partition = i % 2
-		req := p.send(job)
-		flush(p.in)
-		_, err := p.result(req)
-		mustSucceed(t, err)
+		req := p.Send(job)
+		Flush(p.Ingress)
+		_, err := p.Result(req)
+		MustSucceed(t, err)
 	}
-	_, err := p.c.answer(t, p.post(settingsFrame("t", keepOneSecond)))
-	mustSucceed(t, err)
+	_, err := p.Client.Answer(t, p.Post(SettingsFrame("t", KeepOneSecond)))
+	MustSucceed(t, err)
 	await.True(t, "the jobs have left their segments", func() bool {
-		return timerStored(t, e, "t") == 2*jobsPerPartition
+		return TimerStored(t, e, "t") == 2*jobsPerPartition
 	})
-	_, err = p.c.answer(t, p.post(settingsFrame("t", `{"retention_ms":3600000}`)))
-	mustSucceed(t, err)
+	_, err = p.Client.Answer(t, p.Post(SettingsFrame("t", `{"retention_ms":3600000}`)))
+	MustSucceed(t, err)
 	await.True(t, "the segments are removed", func() bool {
-		for _, s := range e.shards {
+		for _, s := range e.Control().Shards {
 			shard.Hooks(s).RequestSweep()
 		}
-		return !firstSegmentExists(t, e.shardDir(0), "1") && !firstSegmentExists(t, e.shardDir(1), "1")
+		return !FirstSegmentExists(t, e.Control().Options.ShardDir(0), "1") && !FirstSegmentExists(t, e.Control().Options.ShardDir(1), "1")
 	})
 	if keepsSegments {
 		publishTo(t, e, 1, 0, jobsPerPartition+1)
 		publishTo(t, e, 1, 1, jobsPerPartition+1)
 	}
-	mustClose(t, e)
+	MustClose(t, e)
 	return o
 }
 
 // wantLosses starts a broker, and checks what it reports and logs.
 func wantLosses(t *testing.T, o Options, want ...coord.Loss) *Engine {
 	t.Helper()
-	said := &logLines{}
+	said := &LogLines{}
 	o.Logger = slog.New(slog.NewTextHandler(said, nil))
-	e := mustOpen(t, o)
-	if got, logged := e.Losses(), said.count("storage.messages_lost"); !slices.Equal(got, want) || logged != len(want) {
+	e := MustOpen(t, o)
+	if got, logged := e.Losses(), said.Count("storage.messages_lost"); !slices.Equal(got, want) || logged != len(want) {
 		t.Errorf("the report is %v with %d events, want %v", got, logged, want)
 	}
 	return e
@@ -84,17 +84,17 @@ func TestLosses_DelayedJobsOfALostShardAreReportedAtEveryStart(t *testing.T) {
 				t.Parallel()
 				o := intact
 				o.DataDir = filepath.Join(t.TempDir(), "data")
-				copyTree(t, intact.DataDir, o.DataDir)
-				removeStamps(t, o.DataDir)
+				CopyTree(t, intact.DataDir, o.DataDir)
+				RemoveStamps(t, o.DataDir)
 				for _, dir := range c.gone {
-					removeAll(t, filepath.Join(o.DataDir, dir))
+					RemoveAll(t, filepath.Join(o.DataDir, dir))
 				}
 				for range 2 {
 					e := wantLosses(t, o, c.want...)
 					for partition := range uint16(2) { // this commits after the record of the loss
 						publishTo(t, e, 1, partition, 0)
 					}
-					mustClose(t, e)
+					MustClose(t, e)
 				}
 			})
 		}
@@ -103,11 +103,11 @@ func TestLosses_DelayedJobsOfALostShardAreReportedAtEveryStart(t *testing.T) {
 
 func TestLosses_MessagesThatOnlyACursorRemembersAreReported(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
 	publishFiveAckThree(t, e)
-	mustClose(t, e)
-	removeAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
-	mustClose(t, wantLosses(t, o, coord.Loss{Topic: "orders", Before: 6}))
-	mustClose(t, wantLosses(t, o))
+	MustClose(t, e)
+	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
+	MustClose(t, wantLosses(t, o, coord.Loss{Topic: "orders", Before: 6}))
+	MustClose(t, wantLosses(t, o))
 }

@@ -24,57 +24,57 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 		"both shards":              {2, []string{"journal", "shard-1/journal"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := testOptions(t.TempDir())
+			o := SmallOptions(t.TempDir())
 			o.Shards = c.shards
-			e := mustOpen(t, o)
-			p := newPeer(t, e)
-			topic := p.declare("orders", 1).TopicID
-			p.publishOne(topic, 9, 1)
-			p.publishOne(topic, 9, 2)
-			p.publishOne(topic, 9, 3)
-			r := p.subscribe("billing", topic)
-			m := r.next()
-			if err := r.ack(&m); err != nil {
+			e := MustOpen(t, o)
+			p := NewPeer(t, e)
+			topic := p.Declare("orders", 1).TopicID
+			p.PublishOne(topic, 9, 1)
+			p.PublishOne(topic, 9, 2)
+			p.PublishOne(topic, 9, 3)
+			r := p.Subscribe("billing", topic)
+			m := r.Next()
+			if err := r.Ack(&m); err != nil {
 				t.Fatal(err)
 			}
-			m = r.next()
-			if err := r.reject(&m); err != nil {
+			m = r.Next()
+			if err := r.Reject(&m); err != nil {
 				t.Fatal(err)
 			}
 			for range 3 {
-				mustClose(t, e)
-				e = mustOpen(t, o)
+				MustClose(t, e)
+				e = MustOpen(t, o)
 			}
-			epoch := e.epoch.Load()
-			mustClose(t, e)
+			epoch := e.View().Epoch
+			MustClose(t, e)
 			for _, dir := range c.gone {
-				removeAll(t, filepath.Join(o.DataDir, dir))
+				RemoveAll(t, filepath.Join(o.DataDir, dir))
 			}
 
 			for i := range uint64(3) {
-				e = mustOpen(t, o)
+				e = MustOpen(t, o)
 				if ok, state := e.Healthy(); !ok || state != "serving" {
 					t.Fatalf("start %d: %q", i, state)
 				}
-				if got := e.epoch.Load(); got <= epoch {
+				if got := e.View().Epoch; got <= epoch {
 					t.Errorf("start %d has epoch %d, the one before had %d", i, got, epoch)
 				}
-				epoch = e.epoch.Load()
-				p = newPeer(t, e)
-				if d := p.declare("orders", 1); d.TopicID != topic {
+				epoch = e.View().Epoch
+				p = NewPeer(t, e)
+				if d := p.Declare("orders", 1); d.TopicID != topic {
 					t.Errorf("start %d: the topic's id was %d and is %d", i, topic, d.TopicID)
 				}
-				if letters, err := p.lookup("$dlq.billing"); err != nil {
+				if letters, err := p.Lookup("$dlq.billing"); err != nil {
 					t.Errorf("start %d: the dead-letter topic: %v", i, err)
-				} else if m := newPeer(t, e).subscribe("letters"+string(rune('a'+i)), letters.TopicID).next(); m.Sequence != 1 {
+				} else if m := NewPeer(t, e).Subscribe("letters"+string(rune('a'+i)), letters.TopicID).Next(); m.Sequence != 1 {
 					t.Errorf("start %d: the letter has sequence %d", i, m.Sequence)
 				}
-				p.declare("new"+string(rune('a'+i)), 1)
+				p.Declare("new"+string(rune('a'+i)), 1)
 				publishTo(t, e, topic, 0, 4+i)
-				r = newPeer(t, e).rejoin("billing", topic, r.sub.MemberID)
-				if m := r.next(); m.Sequence != 3+i || m.Attempt != 1 {
+				r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+				if m := r.Next(); m.Sequence != 3+i || m.Attempt != 1 {
 					t.Errorf("start %d: the group goes on with message %d, attempt %d", i, m.Sequence, m.Attempt)
-				} else if err := r.ack(&m); err != nil {
+				} else if err := r.Ack(&m); err != nil {
 					t.Error(err)
 				}
 				s, err := e.Stats(context.Background(), coord.Everything)
@@ -86,7 +86,7 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 						t.Errorf("start %d: %+v", i, g)
 					}
 				}
-				mustClose(t, e)
+				MustClose(t, e)
 			}
 		})
 	}
@@ -94,17 +94,17 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 
 // publishFiveAckThree publishes five messages, of which a group acknowledges three. It returns the topic and the
 // group's member.
-func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *reader) {
+func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *Reader) {
 	t.Helper()
-	p := newPeer(t, e)
-	topic = p.declare("orders", 1).TopicID
-	if _, err := p.publishN(topic, 0, 5); err != nil {
+	p := NewPeer(t, e)
+	topic = p.Declare("orders", 1).TopicID
+	if _, err := p.PublishN(topic, 0, 5); err != nil {
 		t.Fatal(err)
 	}
-	r = p.subscribe("billing", topic)
+	r = p.Subscribe("billing", topic)
 	for range 3 {
-		m := r.next()
-		if err := r.ack(&m); err != nil {
+		m := r.Next()
+		if err := r.Ack(&m); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -115,40 +115,40 @@ func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *reader) {
 // assigned again, and the group gets the new messages.
 func TestEngine_CursorBeyondPartitionEndIsRewound(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
 	topic, r := publishFiveAckThree(t, e)
-	m := r.next()
-	if err := r.reject(&m); err != nil {
+	m := r.Next()
+	if err := r.Reject(&m); err != nil {
 		t.Fatal(err)
 	}
-	mustClose(t, e)
-	removeAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
+	MustClose(t, e)
+	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
 
 	for i := range uint64(2) {
-		e = mustOpen(t, o)
+		e = MustOpen(t, o)
 		publishTo(t, e, topic, 0, 1+i)
-		r = newPeer(t, e).rejoin("billing", topic, r.sub.MemberID)
-		m := r.next()
+		r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+		m := r.Next()
 		if m.Sequence != 1+i || string(m.Value) != "value" {
 			t.Errorf("start %d: got message %d, %.20q", i, m.Sequence, m.Value)
 		}
-		if err := r.ack(&m); err != nil {
+		if err := r.Ack(&m); err != nil {
 			t.Error(err)
 		}
-		mustClose(t, e)
+		MustClose(t, e)
 	}
 }
 
 // A cursor is not rewound for unreadable files: once they are restored, the group resumes where it was.
 func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
 	topic, r := publishFiveAckThree(t, e)
-	mustClose(t, e)
+	MustClose(t, e)
 	dir, good := filepath.Join(o.DataDir, "topics", "1", "0"), t.TempDir()
-	copyTree(t, dir, good)
+	CopyTree(t, dir, good)
 	segment := filepath.Join(dir, "00000000000000000001.mqs")
 	b, err := os.ReadFile(segment)
 	if err != nil {
@@ -158,37 +158,37 @@ func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	if err := os.WriteFile(segment, b, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	removeAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(dir, "checkpoint.mqc"))
+	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(dir, "checkpoint.mqc"))
 	for range 2 {
-		e = mustOpen(t, o)
+		e = MustOpen(t, o)
 		publishRefused(t, e, topic, 0)
-		mustClose(t, e)
+		MustClose(t, e)
 	}
 
-	removeAll(t, filepath.Join(o.DataDir, "journal"), dir)
-	copyTree(t, good, dir)
-	e = mustOpen(t, o)
-	r = newPeer(t, e).rejoin("billing", topic, r.sub.MemberID)
-	m := r.next()
+	RemoveAll(t, filepath.Join(o.DataDir, "journal"), dir)
+	CopyTree(t, good, dir)
+	e = MustOpen(t, o)
+	r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+	m := r.Next()
 	wantValue(t, &m, 4)
-	mustClose(t, e)
+	MustClose(t, e)
 }
 
 // TestEngine_RestoredMetadataOfALaterEpochIsServed moves the journal away while the metadata is quarantined, and puts
 // that back later: it knows of starts that nothing else has noted.
 func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
-	topic := newPeer(t, e).declare("orders", 1).TopicID
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
+	topic := NewPeer(t, e).Declare("orders", 1).TopicID
 	publishTo(t, e, topic, 0, 1)
 	for range 5 {
-		mustClose(t, e)
-		e = mustOpen(t, o)
+		MustClose(t, e)
+		e = MustOpen(t, o)
 	}
-	mustClose(t, e)
+	MustClose(t, e)
 	dir, good := filepath.Join(o.DataDir, "metadata"), t.TempDir()
-	copyTree(t, dir, good)
+	CopyTree(t, dir, good)
 	log := filepath.Join(dir, "mmml-00000000000000000001.log")
 	b, err := os.ReadFile(log)
 	if err != nil {
@@ -200,23 +200,23 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	}
 	for i := range 3 {
 		if i == 1 {
-			removeAll(t, filepath.Join(o.DataDir, "journal"))
+			RemoveAll(t, filepath.Join(o.DataDir, "journal"))
 		}
-		e = mustOpen(t, o)
+		e = MustOpen(t, o)
 		if ok, state := e.Healthy(); ok {
 			t.Fatalf("start %d: %q", i, state)
 		}
-		mustClose(t, e)
+		MustClose(t, e)
 	}
-	copyTree(t, good, dir)
+	CopyTree(t, good, dir)
 	for i := range uint64(3) {
-		e = mustOpen(t, o)
-		newPeer(t, e).declare("new"+string(rune('a'+i)), 1)
+		e = MustOpen(t, o)
+		NewPeer(t, e).Declare("new"+string(rune('a'+i)), 1)
 		publishTo(t, e, topic, 0, 2+i)
 		if ok, state := e.Healthy(); !ok || state != "serving" {
 			t.Fatalf("start %d with the metadata back: %q", i, state)
 		}
-		mustClose(t, e)
+		MustClose(t, e)
 	}
 }
 
@@ -224,13 +224,13 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 // published would be gone when the device is mounted again.
 func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards = 2
-	e := mustOpen(t, o)
+	e := MustOpen(t, o)
 	topic, _ := publishFiveAckThree(t, e)
-	mustClose(t, e)
+	MustClose(t, e)
 	dir := filepath.Join(o.DataDir, "shard-1")
-	removeAll(t, dir)
+	RemoveAll(t, dir)
 	for range 2 {
 		if e, err := Open(o); err == nil {
 			_ = e.Close(t.Context())
@@ -245,7 +245,7 @@ func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	e = mustOpen(t, o)
+	e = MustOpen(t, o)
 	publishTo(t, e, topic, 0, 0)
-	mustClose(t, e)
+	MustClose(t, e)
 }

@@ -19,12 +19,12 @@ type mixedLog struct {
 
 func mixedValue(seq uint64) []byte { return bytes.Repeat(fmt.Append(nil, seq, ";"), int(seq%40)) }
 
-func (l *mixedLog) grow(p *peer, rng *rand.Rand, records int) {
+func (l *mixedLog) grow(p *Peer, rng *rand.Rand, records int) {
 	var reqs []uint64
 	for range records {
 		if rng.IntN(3) > 0 {
 			l.last++
-			reqs = append(reqs, p.send(protocol.Pub{TopicID: l.topic, ProducerID: 1, ProducerSeq: l.last, Value: mixedValue(l.last)}))
+			reqs = append(reqs, p.Send(protocol.Pub{TopicID: l.topic, ProducerID: 1, ProducerSeq: l.last, Value: mixedValue(l.last)}))
 			continue
 		}
 		var b batch.Builder
@@ -34,67 +34,30 @@ func (l *mixedLog) grow(p *peer, rng *rand.Rand, records int) {
 			b.Add(&batch.Message{Value: mixedValue(l.last), TimeMs: int64(l.last)})
 		}
 		m.Batch = b.Finish(nil, []batch.Codec{batch.None, batch.Snappy, batch.Zstd}[rng.IntN(3)])
-		reqs = append(reqs, p.c.request())
-		p.in.PublishBatch(p.c, reqs[len(reqs)-1], &m, nil)
-		flush(p.in)
+		reqs = append(reqs, p.Client.NextRequest())
+		p.Ingress.PublishBatch(p.Client, reqs[len(reqs)-1], &m, nil)
+		Flush(p.Ingress)
 	}
-	flush(p.in)
+	Flush(p.Ingress)
 	for _, req := range reqs {
-		if _, err := p.c.answer(p.t, req); err != nil {
-			p.t.Fatal(err)
+		if _, err := p.Client.Answer(p.T, req); err != nil {
+			p.T.Fatal(err)
 		}
 	}
 }
 
 // openMixedLog returns a log whose first half is only on disk and whose second half is in memory.
 func openMixedLog(t *testing.T) (*Engine, *mixedLog) {
-	o, rng := testOptions(t.TempDir()), rand.New(rand.NewPCG(1, 1))
+	o, rng := SmallOptions(t.TempDir()), rand.New(rand.NewPCG(1, 1))
 	o.SegmentMaxBytes = 64 << 10
-	e := mustOpen(t, o)
-	l := &mixedLog{topic: newPeer(t, e).declare("t", 1).TopicID}
-	l.grow(newPeer(t, e), rng, 100)
-	mustClose(t, e)
-	e = mustOpen(t, o)
-	t.Cleanup(func() { mustClose(t, e) })
-	l.grow(newPeer(t, e), rng, 100)
+	e := MustOpen(t, o)
+	l := &mixedLog{topic: NewPeer(t, e).Declare("t", 1).TopicID}
+	l.grow(NewPeer(t, e), rng, 100)
+	MustClose(t, e)
+	e = MustOpen(t, o)
+	t.Cleanup(func() { MustClose(t, e) })
+	l.grow(NewPeer(t, e), rng, 100)
 	return e, l
-}
-
-// post sends a request without waiting for the response.
-func (p *peer) post(frame []byte) uint64 {
-	req := p.c.request()
-	p.in.Request(p.c, req, protocol.Op(frame[4]), payloadOf(frame))
-	flush(p.in)
-	return req
-}
-
-func (p *peer) decodeAnswer(req uint64, into interface{ Decode([]byte) error }) {
-	p.t.Helper()
-	b, err := p.c.answer(p.t, req)
-	if err = errors.Join(err, into.Decode(b)); err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-// nextPush waits for a pushed frame other than a notice.
-func (r *reader) nextPush(into interface{ Decode([]byte) error }) {
-	for {
-		r.c.mu.Lock()
-		for len(r.c.pushed) == r.parsed {
-			r.c.changed.Wait()
-		}
-		op, payload, n, _ := protocol.ParseFrameV2(r.c.pushed[r.parsed:])
-		r.c.mu.Unlock()
-		r.parsed += n
-		if op != protocol.OpNotice {
-			if err := into.Decode(payload); err != nil {
-				r.t.Fatalf("%v: %v", op, err)
-			}
-			return
-		}
-		_, confirm := confirmation(r.t, payload)
-		r.post(confirm)
-	}
 }
 
 // scanMixed checks the messages in records and returns their range and their cost in credit.
@@ -118,9 +81,9 @@ func scanMixed(t *testing.T, records []byte) (first, next uint64, cost int) {
 func TestMixedLog_Version1GetsEveryMessage(t *testing.T) {
 	t.Parallel()
 	e, l := openMixedLog(t)
-	r := newPeer(t, e).subscribe("g", l.topic)
+	r := NewPeer(t, e).Subscribe("g", l.topic)
 	for seq := uint64(1); seq <= l.last; seq++ {
-		if m := r.next(); m.Sequence != seq || m.ProducerSeq != seq || !bytes.Equal(m.Value, mixedValue(seq)) {
+		if m := r.Next(); m.Sequence != seq || m.ProducerSeq != seq || !bytes.Equal(m.Value, mixedValue(seq)) {
 			t.Fatalf("want message %d, got %+v", seq, m)
 		}
 	}
@@ -140,13 +103,13 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 			t.Parallel()
 			sub.Group, sub.TopicID, sub.Partition = []byte(name), l.topic, protocol.AnyPartition
 			sub.Flags |= protocol.SubFlagStream | protocol.SubFlagBatches
-			r := &reader{peer: newPeer(t, e)}
-			r.decodeAnswer(r.post(sub.AppendFrame(nil)), &r.sub)
-			r.heartbeats()
+			r := &Reader{Peer: NewPeer(t, e)}
+			r.DecodeAnswer(r.Post(sub.AppendFrame(nil)), &r.Sub)
+			r.Heartbeats()
 			var credit protocol.CreditResult
 			for want := uint64(1); want <= l.last; {
 				var m protocol.MsgBatch
-				r.nextPush(&m)
+				r.NextPush(&m)
 				first, next, cost := scanMixed(t, m.Records)
 				if first != want || m.Sequence != want || next != want+uint64(m.Count) || (sub.CreditCount < 256 && m.Count > uint32(sub.CreditCount)) {
 					t.Fatalf("want %d, got a frame of %d from %d with records %d to %d", want, m.Count, m.Sequence, first, next-1)
@@ -155,12 +118,12 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 				run := protocol.AckRun{Sequence: m.Sequence, Count: m.Count, DeliveryID: m.DeliveryID}
 				ack := protocol.AckRanges{SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, OwnershipEpoch: m.OwnershipEpoch, Runs: []protocol.AckRun{run, run}}
 				var acked protocol.AckRangesResult
-				r.decodeAnswer(r.post(ack.AppendFrame(nil)), &acked)
+				r.DecodeAnswer(r.Post(ack.AppendFrame(nil)), &acked)
 				if acked.Unknown != m.Count {
 					t.Fatalf("acknowledging %d messages twice: %d were unknown", m.Count, acked.Unknown)
 				}
-				add := protocol.Credit{SubscriptionID: m.SubscriptionID, MembershipEpoch: r.sub.MembershipEpoch, Mode: protocol.CreditAdd, Count: uint16(m.Count), Bytes: uint32(cost)}
-				r.decodeAnswer(r.post(add.AppendFrame(nil)), &credit)
+				add := protocol.Credit{SubscriptionID: m.SubscriptionID, MembershipEpoch: r.Sub.MembershipEpoch, Mode: protocol.CreditAdd, Count: uint16(m.Count), Bytes: uint32(cost)}
+				r.DecodeAnswer(r.Post(add.AppendFrame(nil)), &credit)
 				if credit.GrantedCount != add.Count || credit.GrantedBytes != add.Bytes {
 					t.Fatalf("returned %+v, but the broker had charged less: %+v", add, credit)
 				}
@@ -175,18 +138,18 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 	t.Parallel()
 	e, l := openMixedLog(t)
-	r, rng := &reader{peer: newPeer(t, e)}, rand.New(rand.NewPCG(2, 2))
+	r, rng := &Reader{Peer: NewPeer(t, e)}, rand.New(rand.NewPCG(2, 2))
 	check := func(m protocol.Fetch, want uint64, meanwhile func()) {
 		t.Helper()
 		m.TopicID, m.WaitMs = uint32(l.topic), 5000
 		var res protocol.FetchResult
 		for res.Next == res.Start { // the wait may run out on a slow machine
-			req := r.post(m.AppendFrame(nil))
+			req := r.Post(m.AppendFrame(nil))
 			meanwhile()
-			r.decodeAnswer(req, &res)
+			r.DecodeAnswer(req, &res)
 		}
 		var records protocol.Records
-		r.nextPush(&records)
+		r.NextPush(&records)
 		if first, next, _ := scanMixed(t, records.Records); res.Start != want || first > want || next <= want || res.Next != next || res.Oldest != 1 {
 			t.Fatalf("%+v: records %d to %d, %+v", m, first, next-1, res)
 		}
@@ -196,12 +159,12 @@ func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 		check(protocol.Fetch{Position: from, MaxBytes: 1 << rng.IntN(22)}, from, func() {})
 	}
 	check(protocol.Fetch{Start: protocol.FetchFromTime, Position: 1, MaxBytes: 1}, 1, func() {})
-	check(protocol.Fetch{Position: l.last + 1, MaxBytes: 1}, l.last+1, func() { l.grow(newPeer(t, e), rng, 1) })
+	check(protocol.Fetch{Position: l.last + 1, MaxBytes: 1}, l.last+1, func() { l.grow(NewPeer(t, e), rng, 1) })
 
 	for _, m := range []protocol.Fetch{{Start: protocol.FetchFromEnd}, {Start: protocol.FetchFromTime, Position: 1 << 60}} {
 		m.TopicID = uint32(l.topic)
 		var res protocol.FetchResult
-		r.decodeAnswer(r.post(m.AppendFrame(nil)), &res)
+		r.DecodeAnswer(r.Post(m.AppendFrame(nil)), &res)
 		if res.Start != l.last+1 || res.Next != res.Start || res.Last != l.last {
 			t.Errorf("%+v after message %d: %+v", m, l.last, res)
 		}
@@ -211,7 +174,7 @@ func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 		{TopicID: uint32(l.topic), Incarnation: 7}: protocol.CodeUnknownTopic,
 		{TopicID: uint32(l.topic), Partition: 1}:   protocol.CodeUnknownPartition,
 	} {
-		if _, err := r.c.answer(t, r.post(m.AppendFrame(nil))); !errors.Is(err, want) {
+		if _, err := r.Client.Answer(t, r.Post(m.AppendFrame(nil))); !errors.Is(err, want) {
 			t.Errorf("%+v: %v, want %v", m, err, want.Name())
 		}
 	}

@@ -54,7 +54,7 @@ type NodeOptions struct {
 	Heartbeat, Lease, QuorumTimeout, SoftGap, HardGap time.Duration
 	SoftGapBytes                                      uint64
 	// Peers sends to the other nodes.
-	Peers Peers
+	Peers port.Peers
 	// HistoryBytes bounds the committed rounds that each log keeps in memory. A follower that lags further catches up
 	// in bulk. 0 means 48 MiB, or an eighth of Engine.MemoryBytes if that is less.
 	HistoryBytes int64
@@ -75,9 +75,6 @@ func (o *NodeOptions) lease() time.Duration { return cmp.Or(o.Lease, replica.Def
 func (o *NodeOptions) heartbeat() time.Duration {
 	return cmp.Or(o.Heartbeat, replica.HeartbeatFor(o.lease()))
 }
-
-// diskStallTimeout is how long a flush may take before the node steps down.
-const diskStallTimeout = 2 * time.Second
 
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
@@ -119,7 +116,7 @@ type Node struct {
 	leaderAddr          atomic.Pointer[nodeClientAddress] // nil if unknown
 	latestStatus        atomic.Pointer[NodeStatus]
 	deviceWaker         runloop.DeviceRef
-	identity            brokerIdentity
+	identity            Identity
 	lastTurnAt          atomic.Int64 // when the control loop last ran
 	leaderLeaseEnd      atomic.Int64 // when the leader lease expires, unless the control loop renews it
 	clusterTimekeeper   *clusterTimekeeper
@@ -164,7 +161,7 @@ type Node struct {
 	diverged               bool
 	takeoverLastPossibleAt time.Duration // when it last seemed that a peer could replace this damaged leader
 	lastBulkTransferID     uint32
-	writeStalled           bool // a journal write is older than diskStallTimeout
+	writeStalled           bool // a journal write is older than DiskStallTimeout
 	diskStalled            bool // as reported to the state machine: writeStalled, or a slow reopening
 	diskFailed             bool // the disk has failed; only a restart clears this
 	progressBuffer         replica.Progress
@@ -272,8 +269,8 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	if err := o.Engine.Validate(); err != nil {
 		return nil, err
 	}
-	if o.DefaultShards < 0 || o.DefaultShards > maxShards {
-		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, maxShards)
+	if o.DefaultShards < 0 || o.DefaultShards > MaxShardCount {
+		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, MaxShardCount)
 	}
 	n := &Node{opts: o, log: o.Engine.Logger, loopDone: make(chan struct{})}
 	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, NodeName: o.Name}
@@ -299,7 +296,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		<-n.loopDone
 		return nil, err
 	}
-	n.clusterTimekeeper.start(n.Engine)
+	n.clusterTimekeeper.Start(n.Engine)
 	return n, nil
 }
 
@@ -361,7 +358,7 @@ func (n *Node) runTurn() (progress bool, next time.Duration) {
 	n.pollLogsAndDisks()
 	n.executeOutputs() // a handover is logged with the reasons that caused it
 	n.fitness.setUnfitReason(reasonStalledDisk, n.stateMachine.ObserveWrite(n.now(), writeAge))
-	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.latestClockStatus.Load().Wrong)
+	n.fitness.setUnfitReason(reasonWrongClock, n.clusterTimekeeper.LastTick().Wrong)
 	n.fitness.reportIfChanged(n.now(), n.stateMachine)
 	n.refusalWatchdog.notifyIfOverdue(n.now())
 	if n.leaseRecord != nil && (n.stateMachine.InheritedLeaseEnded(n.now()) || mutant.Is("lease-record-dropped-early")) {
@@ -410,12 +407,12 @@ const logPollInterval = 50 * time.Millisecond
 // engine that is being closed, because that waits for its writes.
 func (n *Node) pollWrites() (oldest time.Duration) {
 	if e := cmp.Or(n.engine.Load(), n.reopener.closingEngine.Load()); e != nil {
-		oldest = e.shards.PollWrites(logPollInterval)
+		oldest = e.Control().Shards.PollWrites(logPollInterval)
 	}
-	stalled := oldest > diskStallTimeout
+	stalled := oldest > DiskStallTimeout
 	if stalled && !n.writeStalled {
 		n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
-			"after", diskStallTimeout)
+			"after", DiskStallTimeout)
 	}
 	n.writeStalled = stalled
 	return oldest
@@ -429,12 +426,12 @@ func (n *Node) pollLogsAndDisks() {
 		if !n.diskStalled && n.reopener.isStalled(n.now()) {
 			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
-				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
+				logevent.ReopenSlow.Attr(), "after", DiskStallTimeout)
 			n.stateMachine.DiskStalled(n.now(), true)
 		}
 		return
 	}
-	for i, s := range e.shards {
+	for i, s := range e.Control().Shards {
 		n.logStates.getOrCreate(i).staleHeartbeatQueued = s.HasQueuedStaleHeartbeat()
 		if s.CopyLogProgress(&n.progressBuffer) {
 			n.stateMachine.Progress(n.now(), i, &n.progressBuffer)
@@ -449,9 +446,9 @@ func (n *Node) pollLogsAndDisks() {
 	if n.logStates.any((*logState).isRepairing) {
 		n.startRepair(e)
 	}
-	n.diskMonitor.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
-	n.diskMonitor.updateSpace(n.now(), e.shards)
-	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.coord)
+	n.diskMonitor.compareSpeeds(n.now(), e.Control().Shards, n.servingEngine.Load() != nil)
+	n.diskMonitor.updateSpace(n.now(), e.Control().Shards)
+	n.diskMonitor.sendTrimsToFullPeers(n.now(), e.Control().Coordinator)
 	if n.writeStalled != n.diskStalled {
 		n.diskStalled = n.writeStalled
 		n.stateMachine.DiskStalled(n.now(), n.diskStalled)
@@ -603,7 +600,7 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.SetQuorum:
 		n.applyQuorumState(o)
 	case replica.SetRoom:
-		n.diskMonitor.refuseIfMajorityFull(o, n.engine.Load().shards)
+		n.diskMonitor.refuseIfMajorityFull(o, n.engine.Load().Control().Shards)
 	case replica.StartCatchup:
 		// This output may have been postponed while another catch-up of the log completed. If a catch-up that is no
 		// longer wanted were started, the state machine would ignore its completion and never follow a leader again.
@@ -653,7 +650,7 @@ func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 // shards returns the engine's shards, or none while there is no engine. Any goroutine may call it.
 func (n *Node) shards() shard.Set {
 	if e := n.engine.Load(); e != nil {
-		return e.shards
+		return e.Control().Shards
 	}
 	return nil
 }
@@ -719,4 +716,15 @@ func (n *Node) Engine() *Engine { return n.engine.Load() }
 func (n *Node) Identity() (cluster replica.ClusterID, logs int) {
 	logs = len(n.shards())
 	return n.latestStatus.Load().Cluster, logs
+}
+
+// These constants give the default size of the committed rounds that a log keeps in memory for lagging followers. It is
+// the smaller of maxHistoryBytes and Options.MemoryBytes / historyMemoryDivisor.
+const (
+	maxHistoryBytes      = 48 << 20
+	historyMemoryDivisor = 8
+)
+
+func (o *NodeOptions) historyBytes() int64 {
+	return cmp.Or(o.HistoryBytes, min(maxHistoryBytes, o.Engine.MemoryBytes/historyMemoryDivisor))
 }

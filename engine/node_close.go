@@ -37,10 +37,10 @@ func (s *shutdownState) hasBegun() bool { return s.handingOver || s.closing }
 // or nil.
 func (s *shutdownState) shouldResign(now time.Duration, serving *Engine) bool {
 	if s.closing {
-		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.shards.AllPublishesCommitted())
+		return !s.loopEnded && (serving == nil || now >= s.closeDeadline || serving.Control().Shards.AllPublishesCommitted())
 	}
 	return s.handingOver && serving != nil && now >= s.earliestResign &&
-		(now >= s.resignDeadline || serving.shards.AllPublishesCommitted())
+		(now >= s.resignDeadline || serving.Control().Shards.AllPublishesCommitted())
 }
 
 // onResigned stops the control loop of a closing node. If an engine is still being opened, the loop keeps running until
@@ -53,7 +53,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if n.opts.Engine.Stepped {
 		return n.closeStepped()
 	}
-	defer n.clusterTimekeeper.stop(ctx)
+	defer n.clusterTimekeeper.Stop(ctx)
 	n.inbox.Push(nodeEvent{kind: nodeEventClose})
 	if err := runloop.AwaitShutdown(ctx, n.loopDone, "the control loop"); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (n *Node) advanceShutdown() {
 	}
 	serving := n.servingEngine.Load()
 	if serving != nil {
-		serving.shards.FlushHeldRecords()
+		serving.Control().Shards.FlushHeldRecords()
 	}
 	if !n.shutdown.shouldResign(n.now(), serving) {
 		return
@@ -103,4 +103,13 @@ func (n *Node) closeResources() {
 		}
 	}
 	n.fatalErr = errors.Join(n.fatalErr, n.closeEngine(e), n.stateFile.Close(deviceWaiter(n.disk)), n.closeDevice())
+}
+
+// SaveLeases calls Engine.SaveLeases on a leader, and does nothing on another node. A leadership transfer saves the
+// leases without this call.
+func (n *Node) SaveLeases(ctx context.Context) error {
+	if e := n.servingEngine.Load(); e != nil {
+		return e.SaveLeases(ctx)
+	}
+	return nil
 }

@@ -35,13 +35,13 @@ func (s *logWaiter) Write(line []byte) (int, error) {
 func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 	t.Parallel()
 	log := &logWaiter{what: "is waiting for the disk", seen: make(chan struct{})}
-	f, o := &faults{}, testOptions(t.TempDir())
-	o.OpenDevice, o.Logger = f.open(t), slog.New(slog.NewTextHandler(log, nil))
-	e := mustOpen(t, o)
-	newPeer(t, e).declare("t", 1)
+	f, o := &Faults{}, SmallOptions(t.TempDir())
+	o.OpenDevice, o.Logger = f.DeviceOpener(t), slog.New(slog.NewTextHandler(log, nil))
+	e := MustOpen(t, o)
+	NewPeer(t, e).Declare("t", 1)
 
 	answers := make(chan struct{})
-	f.set(func(op *ring.Op) error {
+	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.WriteSync || op.Kind == ring.Sync {
 			<-answers
 		}
@@ -90,10 +90,10 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	n, disk := c.nodes[leader], f[leader]
 	e, p := n.Engine(), newNodePeer(t, n)
 	const large = 2 * wal.DefaultInlineRoundBytes // the shard goes on while such a round is at the disk
-	disk.held.Store(true)
+	disk.Held.Store(true)
 	defer c.kill(leader)
-	defer disk.held.Store(false)
-	disk.set(func(op *ring.Op) error {
+	defer disk.Held.Store(false)
+	disk.Set(func(op *ring.Op) error {
 		if op.Kind == ring.WriteSync && len(op.Buf) > large {
 			return unix.EIO
 		}
@@ -101,20 +101,22 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	})
 	_, err := p.publish(numbered(topic, 2, large))
 	// On a busy machine the write may have taken so long by now that the node has stepped down.
-	steppedDown := func() bool { return err != nil || n.servingEngine.Load() != e || e.shards[0].ReadOnlyRefusal() != nil }
+	steppedDown := func() bool {
+		return err != nil || n.servingEngine.Load() != e || e.Control().Shards[0].ReadOnlyRefusal() != nil
+	}
 	c.eventually("the followers have committed everything", func() bool {
-		return e.shards.AllPublishesCommitted() || steppedDown()
+		return e.Control().Shards.AllPublishesCommitted() || steppedDown()
 	})
 	next := numbered(topic, 3, 100)
-	req := p.c.request()
-	shard.Hooks(e.shards[0]).ClearSlowDisk()
-	p.in.Publish(p.c, req, &next)
-	flush(p.in)
-	c.eventually("the publish is taken", func() bool { return e.shards[0].Stats().QueuedBytes == 0 || steppedDown() })
+	req := p.Client.NextRequest()
+	shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
+	p.in.Publish(p.Client, req, &next)
+	Flush(p.in)
+	c.eventually("the publish is taken", func() bool { return e.Control().Shards[0].Stats().QueuedBytes == 0 || steppedDown() })
 	for range 5 {
-		if e.shards.AllPublishesCommitted() && !steppedDown() {
+		if e.Control().Shards.AllPublishesCommitted() && !steppedDown() {
 			// If an earlier write has stalled meanwhile, the followers commit this round too.
-			if _, err := p.result(req); err != nil {
+			if _, err := p.Result(req); err != nil {
 				t.Fatalf("settled while a publish waits for its round: %v", err)
 			}
 			return

@@ -35,12 +35,6 @@ func flip(at int) func(t *testing.T, path string) {
 	}
 }
 
-func remove(t *testing.T, path string) {
-	if err := os.RemoveAll(path); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func truncate(t *testing.T, path string) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -267,11 +261,11 @@ func (c *trio) awaitInSync(what string, id replica.NodeID) {
 }
 
 // coldTrio is a trio whose nodes keep little in memory, with messages that are in segments on all nodes.
-func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*faults, uint16) {
+func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*Faults, uint16) {
 	t.Helper()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
 	c := newTrio(t, func(o *NodeOptions) {
-		o.Lease, o.Engine.TailBytes, o.Engine.OpenDevice = steadyLease, 1<<20, f[o.Self].open(t)
+		o.Lease, o.Engine.TailBytes, o.Engine.OpenDevice = steadyLease, 1<<20, f[o.Self].DeviceOpener(t)
 	})
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, messages, 1000)
@@ -280,7 +274,7 @@ func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*faults, ui
 	}
 	c.eventually("everything is in segments", func() bool {
 		for _, n := range c.nodes {
-			for _, s := range n.Engine().shards {
+			for _, s := range n.Engine().Control().Shards {
 				if s.Stats().PendingBytes > 0 {
 					return false
 				}
@@ -315,7 +309,7 @@ func TestNode_ARecordThatRotsIsServedByAnotherNodeAndRepaired(t *testing.T) {
 			if harm == "a bit flips" {
 				c.corruptRecord(hurt, topic)
 			} else {
-				f[hurt].set(func(op *ring.Op) error {
+				f[hurt].Set(func(op *ring.Op) error {
 					const at = 4096 + 20_000
 					if op.Kind != ring.Read || op.Off > at || op.Off+int64(len(op.Buf)) <= at {
 						return nil
@@ -331,7 +325,7 @@ func TestNode_ARecordThatRotsIsServedByAnotherNodeAndRepaired(t *testing.T) {
 				attempt++ // with a group of its own: the next leader waits for the members of the one before
 				return c.tryAckAll(fmt.Sprint("g", attempt), topic, messages)
 			})
-			f[hurt].set(nil) // the partition's new files are elsewhere on the disk
+			f[hurt].Set(nil) // the partition's new files are elsewhere on the disk
 			c.eventually("the damaged node counts again", func() bool {
 				reports, err := filepath.Glob(filepath.Join(c.dirs[hurt], "topics", fmt.Sprint(topic), "0", "quarantine-*"))
 				return err == nil && len(reports) == 0 && c.nodes[hurt].Status().Standing == replica.Voter
@@ -367,7 +361,7 @@ func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 		if err == nil && res.Sequence <= messages {
 			t.Fatalf("sequence %d was given out again", res.Sequence)
 		}
-		return code(err) == protocol.CodeInternal
+		return ErrorCode(err) == protocol.CodeInternal
 	})
 	c.commitAll(other, 11, 100, 100)
 	c.eventually("a group gets everything else", func() bool { return c.tryAckAll("k", other, 100) })
@@ -386,7 +380,7 @@ func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 func TestNode_RotOnAFollowerIsFoundAndRepairedBeforeAnybodyReadsThere(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
-	said := &logLines{}
+	said := &LogLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.TailBytes = 1 << 20
 		o.Engine.ScrubAfter, o.Engine.ScrubEvery = time.Second, time.Second
@@ -408,8 +402,8 @@ func TestNode_RotOnAFollowerIsFoundAndRepairedBeforeAnybodyReadsThere(t *testing
 	}
 	c.eventually("a scrub has read the segments", func() bool { return scrubbed() > 0 })
 	c.corruptRecord(hurt, topic)
-	c.eventually("the damage is found", func() bool { return said.has("scrub found a corrupt segment", "topic 1 partition 0") })
-	c.eventually("it is repaired", func() bool { return said.has("caught up in bulk", fmt.Sprint("node=", hurt)) })
+	c.eventually("the damage is found", func() bool { return said.Has("scrub found a corrupt segment", "topic 1 partition 0") })
+	c.eventually("it is repaired", func() bool { return said.Has("caught up in bulk", fmt.Sprint("node=", hurt)) })
 	c.awaitInSync("afterwards", hurt)
 	c.takeOver(hurt)
 	c.eventually("a group gets everything from it", func() bool { return c.tryAckAll("g", topic, messages) })
@@ -436,7 +430,7 @@ func TestNode_ADamagedNodeBringsTheOneThatLagsUpToDate(t *testing.T) {
 	c.commitAll(healthy, 1, 10, 100)
 	c.eventually("the one that lagged leads", func() bool {
 		_, err := newNodePeer(t, c.nodes[hurt]).publish(numbered(topic, 101, 1000))
-		if code(err) == protocol.CodeInternal {
+		if ErrorCode(err) == protocol.CodeInternal {
 			t.Fatalf("a producer gives up for what comes back: %v", err)
 		}
 		return c.nodes[lags].Status().Serving
@@ -507,7 +501,7 @@ func TestNode_ALeaderWhoseDirectoryWasEmptiedStartsAgain(t *testing.T) {
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 50, 1000)
 	hurt := c.leader()
-	c.eventually("everything is in files", func() bool { return c.nodes[hurt].Engine().shards[0].Stats().PendingBytes == 0 })
+	c.eventually("everything is in files", func() bool { return c.nodes[hurt].Engine().Control().Shards[0].Stats().PendingBytes == 0 })
 	files, err := filepath.Glob(filepath.Join(c.dirs[hurt], "*"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files: %v", err)
@@ -597,3 +591,5 @@ func TestNode_ADamagedNodeStaysSuspectOverRestarts(t *testing.T) {
 		})
 	}
 }
+
+func remove(t *testing.T, path string) { RemoveAll(t, path) }

@@ -38,7 +38,7 @@ func TestNode_StandaloneAndClusterDataAreNotInterchangeable(t *testing.T) {
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 10, 100)
 	c.stop(2)
-	if e, err := Open(testOptions(c.dirs[2])); err == nil {
+	if e, err := Open(SmallOptions(c.dirs[2])); err == nil {
 		_ = e.Close(context.Background())
 		t.Error("a node of a cluster was opened as one on its own")
 	} else if !strings.Contains(err.Error(), "belongs to a cluster node") {
@@ -62,7 +62,7 @@ func TestNode_StandaloneAndClusterDataAreNotInterchangeable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		e, err := Open(testOptions(dir))
+		e, err := Open(SmallOptions(dir))
 		if err != nil {
 			t.Fatalf("a directory without data: %v", err)
 		}
@@ -85,7 +85,7 @@ func TestNode_DataWithoutAStateFileIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	remove(t, state)
+	RemoveAll(t, state)
 	for range 2 {
 		c.wantOpenError(2, "replica.mmrs is missing")
 	}
@@ -138,7 +138,7 @@ func TestNode_LastSurvivorServesAlone(t *testing.T) {
 // Two nodes whose directories were emptied never count again. The third one names them.
 func TestNode_TwoNodesThatHaveLostTheirDataAreNamed(t *testing.T) {
 	t.Parallel()
-	said := &logLines{}
+	said := &LogLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, &slog.HandlerOptions{Level: slog.LevelError}))
 	})
@@ -154,7 +154,7 @@ func TestNode_TwoNodesThatHaveLostTheirDataAreNamed(t *testing.T) {
 	for id := range replica.NodeID(3) {
 		c.start(id + 1)
 	}
-	c.eventually("they are named", func() bool { return said.has("have lost data", "node=3", `nodes="[1 2]"`) })
+	c.eventually("they are named", func() bool { return said.Has("have lost data", "node=3", `nodes="[1 2]"`) })
 }
 
 // Only the last node of a cluster may name itself alone: a new one would form a cluster that can't grow.
@@ -204,7 +204,7 @@ func TestNode_LastSurvivorServesWhatIsNotDamaged(t *testing.T) {
 	gone := func(path string) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			t.Helper()
-			remove(t, first(path)(t, dir))
+			RemoveAll(t, first(path)(t, dir))
 		}
 	}
 	segments := fmt.Sprintf("topics/%d/0/*.mqs", topic)
@@ -281,8 +281,8 @@ func TestNode_LastSurvivorRewindsCursorsToThePartitionEnd(t *testing.T) {
 	for id := range c.dirs {
 		c.stop(id)
 	}
-	remove(t, filepath.Join(c.dirs[3], "journal"))
-	remove(t, filepath.Join(c.dirs[3], fmt.Sprint("topics/", topic)))
+	RemoveAll(t, filepath.Join(c.dirs[3], "journal"))
+	RemoveAll(t, filepath.Join(c.dirs[3], fmt.Sprint("topics/", topic)))
 	c.tune = func(o *NodeOptions) { o.Nodes, o.Rank = o.Nodes[2:3], 0 }
 	c.start(3)
 	for seq := range uint64(2) {
@@ -295,7 +295,7 @@ func TestNode_LastSurvivorRewindsCursorsToThePartitionEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.ClientClosed(p.c)
+	defer n.ClientClosed(p.Client)
 	var got []protocol.Msg
 	c.eventually("the group gets both", func() bool {
 		msgs, err := p.pull(10)
@@ -315,7 +315,7 @@ func (c *trio) awaitDamageError(group string, topic uint16) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	defer n.ClientClosed(p.c)
+	defer n.ClientClosed(p.Client)
 	c.eventually("the partition is said to be damaged", func() bool {
 		_, err := p.pull(1000)
 		code, _ := protocol.CodeOf(err)
@@ -328,8 +328,8 @@ func persistSuspectFlag(t *testing.T, dir string) {
 	t.Helper()
 	runtime.LockOSThread() // as a ring wants it
 	defer runtime.UnlockOSThread()
-	o := testOptions(dir)
-	d, err := (&Engine{opts: o, log: slog.New(slog.DiscardHandler)}).openDevice()
+	o := SmallOptions(dir)
+	d, err := NodeDir{Options: &o, Log: o.Logger}.OpenDevice()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -355,7 +355,7 @@ func TestNode_LastSurvivorWithoutMetadataIsNotHealthy(t *testing.T) {
 	for id := range c.dirs {
 		c.stop(id)
 	}
-	remove(t, filepath.Join(c.dirs[3], "metadata"))
+	RemoveAll(t, filepath.Join(c.dirs[3], "metadata"))
 	c.tune = func(o *NodeOptions) { o.Nodes, o.Rank = o.Nodes[2:3], 0 }
 	for range 2 {
 		c.start(3)

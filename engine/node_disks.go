@@ -155,7 +155,7 @@ func (m *diskMonitor) updateSpace(now time.Duration, shards shard.Set) {
 
 // measureDevice returns a device's space, and logs when it fills or recovers. A full device stays so until half of
 // spaceReserveBytes is free, so that its state does not flap.
-func (m *diskMonitor) measureDevice(d DeviceStats) replica.Space {
+func (m *diskMonitor) measureDevice(d port.DeviceStats) replica.Space {
 	wasFull := m.isFull(d.Shards[0])
 	full := d.Full() || (wasFull && d.BytesForMessages < m.spaceReserveBytes/2)
 	switch {

@@ -20,13 +20,13 @@ func startDrain(n *Node, successor replica.NodeID) *engineDrain {
 	}
 	// Start saving the leases before the engine stops accepting requests. After that, consumers are redirected and
 	// disconnect, which ends their leases.
-	d := &engineDrain{engine: e, leaseSaveResult: e.coord.SaveLeases()}
+	d := &engineDrain{engine: e, leaseSaveResult: e.Control().Coordinator.SaveLeases()}
 	n.servingEngine.Store(nil)
-	e.shards.FlushHeldRecords()
+	e.Control().Shards.FlushHeldRecords()
 	return d
 }
 
 // isDone reports whether the engine has nothing more to commit.
 func (d *engineDrain) isDone() bool {
-	return len(d.leaseSaveResult) > 0 && d.engine.shards.AllPublishesCommitted()
+	return len(d.leaseSaveResult) > 0 && d.engine.Control().Shards.AllPublishesCommitted()
 }

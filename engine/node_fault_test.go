@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,33 +21,22 @@ import (
 // Three nodes in one process, with disks that fill up and hang.
 
 // newFaultyTrio is newTrio with disks that can fail, by node.
-func newFaultyTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
+func newFaultyTrio(t *testing.T) (*trio, map[replica.NodeID]*Faults) {
 	t.Helper()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
-	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
+	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].DeviceOpener(t) }), f
 }
 
 // newLowSpaceTrio is newFaultyTrio with disks that have free space for messages, but not enough for a leader with a
 // full one to hand over.
-func newLowSpaceTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
+func newLowSpaceTrio(t *testing.T) (*trio, map[replica.NodeID]*Faults) {
 	t.Helper()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
 	for id := range f {
-		f[id].normalFree = defaultSpaceReserveBytes * 3 / 2
-		f[id].free.Store(f[id].normalFree)
+		f[id].NormalFree = DefaultSpaceReserveBytes * 3 / 2
+		f[id].Free.Store(f[id].NormalFree)
 	}
-	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f
-}
-
-// fill makes every operation that needs space fail, or ends that.
-func (f *faults) fill(full bool) {
-	if full {
-		f.free.Store(1)
-		f.set(fullDisk)
-		return
-	}
-	f.set(nil)
-	f.free.Store(f.normalFree)
+	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].DeviceOpener(t) }), f
 }
 
 // followers are the nodes that are not leader.
@@ -73,12 +61,12 @@ func (c *trio) commitAll(topic uint16, n, last, bytes int) {
 		var reqs []uint64
 		for i := n; i <= end; i++ {
 			m := numbered(topic, i, bytes)
-			reqs = append(reqs, p.c.request())
-			p.in.Publish(p.c, reqs[i-n], &m)
+			reqs = append(reqs, p.Client.NextRequest())
+			p.in.Publish(p.Client, reqs[i-n], &m)
 		}
-		flush(p.in)
+		Flush(p.in)
 		for i, req := range reqs {
-			res, err := p.result(req)
+			res, err := p.Result(req)
 			if err != nil {
 				res = c.commit(numbered(topic, n+i, bytes)) // an election on a busy machine
 			}
@@ -102,15 +90,15 @@ func (c *trio) tryAckAll(group string, topic uint16, last int) bool {
 	every := uint64(max(1, last/100))
 	n := c.nodes[c.leader()]
 	p := newNodePeer(c.t, n)
-	defer n.ClientClosed(p.c)
+	defer n.ClientClosed(p.Client)
 	sub := protocol.Sub{Group: []byte(group), TopicID: topic, Partition: protocol.AnyPartition, CreditCount: 65535, CreditBytes: 64 << 20, Flags: protocol.SubFlagStream}
 	if _, err := p.ask(protocol.OpSub, sub.AppendFrame(nil)); err != nil {
 		return false
 	}
-	silent := time.AfterFunc(memberIdleTimeout, p.c.giveUp)
+	silent := time.AfterFunc(memberIdleTimeout, p.Client.GiveUp)
 	defer silent.Stop()
 	for parsed := 0; ; {
-		op, payload, n, ok := p.c.nextPushed(parsed)
+		op, payload, n, ok := p.Client.NextPushed(parsed)
 		silent.Reset(memberIdleTimeout)
 		if !ok {
 			return false
@@ -134,7 +122,7 @@ func (c *trio) tryAckAll(group string, topic uint16, last int) bool {
 				return true
 			}
 		case protocol.OpNotice:
-			_, confirm := confirmation(c.t, payload)
+			_, confirm := Confirmation(c.t, payload)
 			if _, err := p.ask(protocol.OpControlAck, confirm); err != nil {
 				return false
 			}
@@ -151,49 +139,27 @@ func (c *trio) tryAckAll(group string, topic uint16, last int) bool {
 
 // ask sends a request and waits for its response.
 func (p *nodePeer) ask(op protocol.Op, frame []byte) ([]byte, error) {
-	p.t.Helper()
-	req := p.c.request()
-	p.in.Request(p.c, req, op, payloadOf(frame))
-	flush(p.in)
-	return p.c.answer(p.t, req)
-}
-
-// giveUp ends the wait for what is pushed, as if the connection had ended.
-func (c *testClient) giveUp() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.shut = protocol.CodeInternal
-	c.changed.Broadcast()
-}
-
-// nextPushed waits for the frame pushed after parsed bytes; false if the connection is shut first.
-func (c *testClient) nextPushed(parsed int) (op protocol.Op, payload []byte, n int, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for len(c.pushed) == parsed && c.shut == 0 {
-		c.changed.Wait()
-	}
-	if len(c.pushed) == parsed {
-		return 0, nil, 0, false
-	}
-	op, payload, n, err := protocol.ParseFrame(c.pushed[parsed:])
-	return op, payload, n, err == nil && n > 0
+	p.T.Helper()
+	req := p.Client.NextRequest()
+	p.in.Request(p.Client, req, op, PayloadOf(frame))
+	Flush(p.in)
+	return p.Client.Answer(p.T, req)
 }
 
 // fillLeaderDisk makes the disk of whoever leads full, and waits until a publish there gets 0x4004. It returns the
 // leader.
-func (c *trio) fillLeaderDisk(f map[replica.NodeID]*faults, topic uint16) (leader replica.NodeID) {
+func (c *trio) fillLeaderDisk(f map[replica.NodeID]*Faults, topic uint16) (leader replica.NodeID) {
 	c.t.Helper()
 	c.eventually("a publish is refused with 0x4004", func() bool {
 		leader = c.leader()
 		for id := range f {
 			if id != leader {
-				f[id].fill(false)
+				f[id].Fill(false)
 			}
 		}
-		f[leader].fill(true)
+		f[leader].Fill(true)
 		_, err := newNodePeer(c.t, c.nodes[leader]).publish(protocol.Pub{TopicID: topic, Value: []byte("refused")})
-		return code(err) == protocol.CodeStorageHighWatermark
+		return ErrorCode(err) == protocol.CodeStorageHighWatermark
 	})
 	return leader
 }
@@ -207,7 +173,7 @@ func TestNode_ALeaderWithAFullDiskRefusesPublishesAndNothingElse(t *testing.T) {
 	c.fillLeaderDisk(f, other.TopicID)
 	c.eventually("a group acknowledges everything while the disk is full", func() bool { return c.tryAckAll("g", topic.TopicID, 100) })
 	for id := range f {
-		f[id].fill(false)
+		f[id].Fill(false)
 	}
 	c.commitAll(topic.TopicID, 101, 200, 100) // by itself
 	c.eventually("the group goes on", func() bool { return c.tryAckAll("g", topic.TopicID, 200) })
@@ -218,11 +184,11 @@ func TestNode_AFollowerWithAFullDiskLeavesTheQuorumToTheOthers(t *testing.T) {
 	c, f := newFaultyTrio(t)
 	topic := c.declare("orders", 1)
 	full, other := followers(c.leader())
-	f[full].fill(true)
+	f[full].Fill(true)
 	// More than its journal holds, which can't grow or be emptied.
 	const many, bytes = 1200, 16 << 10
 	c.commitAll(topic.TopicID, 1, many, bytes)
-	f[full].fill(false)
+	f[full].Fill(false)
 	c.waitStanding(full, replica.Voter)
 	// Now it is half of the majority, so it has to have everything.
 	c.stop(other)
@@ -238,8 +204,8 @@ func TestNode_DurabilityLocalWaitsForTheLeadersDiskOnly(t *testing.T) {
 	a, b := followers(leader)
 	c.stop(a)
 	c.stop(b)
-	quorum := p.c.request()
-	p.in.Publish(p.c, quorum, &protocol.Pub{TopicID: topic.TopicID, Value: []byte("first"), Flags: uint16(protocol.DurabilityQuorum)})
+	quorum := p.Client.NextRequest()
+	p.in.Publish(p.Client, quorum, &protocol.Pub{TopicID: topic.TopicID, Value: []byte("first"), Flags: uint16(protocol.DurabilityQuorum)})
 	res, err := p.publish(protocol.Pub{TopicID: topic.TopicID, Value: []byte("second"), Flags: uint16(protocol.DurabilityLocal)})
 	if err != nil || res.Durability != protocol.DurabilityLocal || res.Sequence != 2 || res.CommitSeq >= 2 {
 		t.Errorf("%+v, %v", res, err)
@@ -251,19 +217,19 @@ func TestNode_DurabilityLocalWaitsForTheLeadersDiskOnly(t *testing.T) {
 		}
 	}
 	c.start(a)
-	if res, err := p.result(quorum); err != nil || res.Sequence != 1 || res.CommitSeq < 1 {
+	if res, err := p.Result(quorum); err != nil || res.Sequence != 1 || res.CommitSeq < 1 {
 		t.Errorf("the one before, which waits for a majority: %+v, %v", res, err)
 	}
 }
 
 func TestNode_ANewNodeWithAFullDiskJoinsWhenThereIsRoom(t *testing.T) {
 	t.Parallel()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
 	const full = 1
 	c := newTrio(t, func(o *NodeOptions) {
-		o.Engine.OpenDevice = f[o.Self].open(t)
+		o.Engine.OpenDevice = f[o.Self].DeviceOpener(t)
 		if o.Self == 2 {
-			f[full].fill(true) // it runs, but there is no cluster yet to make a journal for
+			f[full].Fill(true) // it runs, but there is no cluster yet to make a journal for
 		}
 	})
 	topic := c.declare("orders", 1)
@@ -275,7 +241,7 @@ func TestNode_ANewNodeWithAFullDiskJoinsWhenThereIsRoom(t *testing.T) {
 	if epoch := c.nodes[full].Status().Epoch; epoch > 1 {
 		t.Errorf("it has promised epoch %d, so a restart would report its journal as lost", epoch)
 	}
-	f[full].fill(false)
+	f[full].Fill(false)
 	c.waitStanding(full, replica.Voter)
 	c.stop(2)
 	c.commitAll(topic.TopicID, 11, 20, 100)
@@ -289,7 +255,7 @@ func TestNode_StartsWithAFullDiskAndServesReading(t *testing.T) {
 	full, _ := followers(c.leader())
 	c.awaitInSync("before the disk is full", full) // it could not store missing data later
 	c.stop(full)
-	f[full].fill(true)
+	f[full].Fill(true)
 	c.start(full)
 	c.waitStanding(full, replica.Voter)
 	c.takeOver(full)
@@ -298,10 +264,10 @@ func TestNode_StartsWithAFullDiskAndServesReading(t *testing.T) {
 			return false
 		}
 		_, err := newNodePeer(t, c.nodes[full]).publish(protocol.Pub{TopicID: topic.TopicID, Value: []byte("refused")})
-		return code(err) == protocol.CodeStorageHighWatermark
+		return ErrorCode(err) == protocol.CodeStorageHighWatermark
 	})
 	c.eventually("a group acknowledges everything", func() bool { return c.tryAckAll("g", topic.TopicID, 100) })
-	f[full].fill(false)
+	f[full].Fill(false)
 	c.commit(protocol.Pub{TopicID: topic.TopicID, Value: []byte("taken")})
 }
 
@@ -316,21 +282,6 @@ func (c *trio) takeOver(id replica.NodeID) {
 	c.eventually(fmt.Sprintf("node %d leads", id), func() bool { return c.nodes[id].Status().Serving })
 }
 
-// hang blocks inline journal writes until free is called.
-func (f *faults) hang() (free func()) {
-	stuck := make(chan struct{})
-	f.set(func(op *ring.Op) error {
-		if isSmallRound(op) {
-			<-stuck
-		}
-		return nil
-	})
-	return sync.OnceFunc(func() {
-		f.set(nil)
-		close(stuck)
-	})
-}
-
 // A write that doesn't end keeps the leader's shard, for as long as it likes: another node leads meanwhile. What the
 // old leader was sent is stored once, or not at all.
 func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
@@ -341,7 +292,7 @@ func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	first := c.leader()
 	var stuck atomic.Bool
 	c.nodes[first].OnRequestsStuck(func() { stuck.Store(true) })
-	free := f[first].hang()
+	free := f[first].Hang()
 	t.Cleanup(free)
 	late := make(chan error, 1)
 	old := newNodePeer(t, c.nodes[first])
@@ -363,7 +314,7 @@ func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	})
 	c.eventually("the listeners hear that requests are stuck", stuck.Load)
 	free()
-	if err := <-late; err != nil && code(err) != protocol.CodeStaleLeaderEpoch && code(err) != protocol.CodeReadOnlyDegraded {
+	if err := <-late; err != nil && ErrorCode(err) != protocol.CodeStaleLeaderEpoch && ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("the old leader has answered %v", err)
 	}
 	c.waitStanding(first, replica.Voter)
@@ -409,8 +360,8 @@ func TestNode_AFailedWriteTakesTheNodeOutUntilARestart(t *testing.T) {
 				hurt, _ = followers(hurt)
 			}
 			var failed atomic.Int32
-			f[hurt].set(func(op *ring.Op) error {
-				if isSmallRound(op) && failed.Add(1) == 1 {
+			f[hurt].Set(func(op *ring.Op) error {
+				if IsSmallRound(op) && failed.Add(1) == 1 {
 					return unix.EIO
 				}
 				return nil
@@ -432,7 +383,7 @@ func TestNode_AFailedWriteTakesTheNodeOutUntilARestart(t *testing.T) {
 			if again := failed.Load(); again > before+1 {
 				t.Errorf("%d rounds were written to a journal that has failed", again-before)
 			}
-			f[hurt].set(nil)
+			f[hurt].Set(nil)
 			c.kill(hurt)
 			c.start(hurt)
 			c.awaitInSync("restarted", hurt)
@@ -462,9 +413,9 @@ func TestNode_RoundsKeptForOthersLeaveRoomForNewOnes(t *testing.T) {
 	if testsize.Short(t) {
 		t.Skip("writes 800 MB")
 	}
-	c := newTrio(t, func(o *NodeOptions) { o.Engine.MemoryBytes, o.HistoryBytes = minMemoryBytes, 4*minMemoryBytes })
+	c := newTrio(t, func(o *NodeOptions) { o.Engine.MemoryBytes, o.HistoryBytes = MinMemoryBytes, 4*MinMemoryBytes })
 	topic := c.declare("orders", 1).TopicID
-	c.commitAll(topic, 1, 1+minMemoryBytes/1_000_000, 1_000_000)
+	c.commitAll(topic, 1, 1+MinMemoryBytes/1_000_000, 1_000_000)
 	c.awaitInSync("afterwards", 2)
 	c.awaitInSync("afterwards", 3)
 }
@@ -473,8 +424,8 @@ func TestNode_RoundsKeptForOthersLeaveRoomForNewOnes(t *testing.T) {
 // catches up when it is restarted: before, it would leave out what took their places.
 func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 	t.Parallel()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
-	c := newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice, o.HistoryBytes = f[o.Self].open(t), 64<<10 })
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
+	c := newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice, o.HistoryBytes = f[o.Self].DeviceOpener(t), 64<<10 })
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 50, 100)
 	hurt := c.leader()
@@ -485,17 +436,17 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 			t.Fatal("an isolated leader has acknowledged a message")
 		}
 	}
-	f[hurt].set(func(op *ring.Op) error {
+	f[hurt].Set(func(op *ring.Op) error {
 		if op.Kind == ring.Sync {
 			return unix.EIO
 		}
 		return nil
 	})
 	c.eventually("a flush has failed", func() bool {
-		shard.Hooks(c.nodes[hurt].Engine().shards[0]).RequestSweep()
+		shard.Hooks(c.nodes[hurt].Engine().Control().Shards[0]).RequestSweep()
 		return c.nodes[hurt].Status().Failed
 	})
-	f[hurt].set(nil)
+	f[hurt].Set(nil)
 	c.leader(hurt)
 	c.commitAll(topic, 51, 300, 1000)
 	c.m.isolate(hurt, false)

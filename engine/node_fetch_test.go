@@ -134,7 +134,7 @@ func TestNode_ElectedNodeTooFarBehindLetsItsPeerLead(t *testing.T) {
 // laggingTrio is a stopped cluster of several logs in which node 1 has missed most messages.
 type laggingTrio struct {
 	*trio
-	logs  *logLines
+	logs  *LogLines
 	topic uint16
 }
 
@@ -142,7 +142,7 @@ const laggingMessages = 40 // per partition
 
 func newLaggingTrio(t *testing.T) laggingTrio {
 	t.Helper()
-	said := &logLines{}
+	said := &LogLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.HistoryBytes, o.Engine.Shards = 32<<10, 2
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
@@ -186,7 +186,7 @@ func TestNode_AnElectedNodeDiscardsNothingForAPeerWithoutMetadata(t *testing.T) 
 	c.start(1)
 	c.start(3)
 	c.eventually("the election is given up", func() bool {
-		return c.logs.has("replica.fetch_error", "cannot send a snapshot")
+		return c.logs.Has("replica.fetch_error", "cannot send a snapshot")
 	})
 	if c.hasCatchupFile(1) {
 		t.Error("rounds were discarded for a transfer that cannot finish")
@@ -212,7 +212,7 @@ func TestNode_AnElectedNodeGivesUpWhenItsPeerEndsTheCatchUp(t *testing.T) {
 	c.eventually("rounds are discarded", func() bool { return c.hasCatchupFile(1) && unfinished.Load() != nil })
 	c.eventually("the election is given up", func() bool {
 		c.nodes[1].Bulk(3, &peerwire.CatchupCancel{Transfer: *unfinished.Load(), Reason: "no ledger"}, nil)
-		return c.logs.has("replica.fetch_error", "no ledger")
+		return c.logs.Has("replica.fetch_error", "no ledger")
 	})
 	c.m.lose(nil)
 	c.recovers()
@@ -296,13 +296,13 @@ func (c *trio) publishMany(topic uint16, from, behind uint64) {
 	for seq := from; seq < behind; seq++ {
 		for part := range uint16(3) {
 			pubs = append(pubs, protocol.Pub{TopicID: topic, Partition: part, ProducerID: 9, ProducerSeq: seq, Value: make([]byte, 1000)})
-			reqs = append(reqs, p.c.request())
-			p.in.Publish(p.c, reqs[len(reqs)-1], &pubs[len(pubs)-1])
+			reqs = append(reqs, p.Client.NextRequest())
+			p.in.Publish(p.Client, reqs[len(reqs)-1], &pubs[len(pubs)-1])
 		}
 	}
-	flush(p.in)
+	Flush(p.in)
 	for i, r := range reqs {
-		if _, err := p.result(r); err != nil {
+		if _, err := p.Result(r); err != nil {
 			c.commit(pubs[i]) // an election on a busy machine: in order, and recognised if it was stored
 		}
 	}
@@ -327,11 +327,11 @@ func TestNode_CatchUpWaitsUntilItCanBePersisted(t *testing.T) {
 	for _, lack := range []error{unix.ENOSPC, unix.EMFILE} {
 		t.Run(lack.Error(), func(t *testing.T) {
 			t.Parallel()
-			said := &logLines{}
-			f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
+			said := &LogLines{}
+			f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.HistoryBytes = 64 << 10
-				o.Engine.OpenDevice = f[o.Self].open(t)
+				o.Engine.OpenDevice = f[o.Self].DeviceOpener(t)
 				o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
 			})
 			topic := c.declare("orders", 1).TopicID
@@ -339,18 +339,18 @@ func TestNode_CatchUpWaitsUntilItCanBePersisted(t *testing.T) {
 			c.stop(away)
 			const messages = 1000
 			c.commitAll(topic, 1, messages, 1000)
-			f[away].set(func(op *ring.Op) error {
+			f[away].Set(func(op *ring.Op) error {
 				if op.Kind == ring.Open && op.Flags&ring.Create != 0 && strings.Contains(op.Path, "catchup") {
 					return lack
 				}
 				return nil
 			})
 			c.start(away)
-			c.eventually("the catch-up can't be noted", func() bool { return said.has("cannot save catch-up progress") })
+			c.eventually("the catch-up can't be noted", func() bool { return said.Has("cannot save catch-up progress") })
 			if st := c.nodes[away].Status(); st.Failed {
 				t.Errorf("the node has given up: %+v", st)
 			}
-			f[away].set(nil)
+			f[away].Set(nil)
 			c.awaitInSync("with space", away)
 			c.stop(other)
 			c.commitAll(topic, messages+1, messages+20, 100)

@@ -21,16 +21,16 @@ func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 		{"frozen", time.Second, silence, staleHeartbeatIntervals * time.Second},
 		{"frozen, with the default", 0, silence, staleHeartbeatIntervals * replica.DefaultHeartbeat},
 	} {
-		at := &simClock{now: time.Hour}
+		at := &SimClock{Elapsed: time.Hour}
 		n := &Node{opts: NodeOptions{Heartbeat: c.beat, Engine: Options{Clock: at}}}
-		n.lastTurnAt.Store(int64(at.now))
+		n.lastTurnAt.Store(int64(at.Elapsed))
 		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 1})
-		for end := at.now + silence; at.now < end; n.lastTurnAt.Store(int64(at.now)) {
-			at.now += c.runs
+		for end := at.Elapsed + silence; at.Elapsed < end; n.lastTurnAt.Store(int64(at.Elapsed)) {
+			at.Elapsed += c.runs
 			n.recordResumeAfterFreeze()
 		}
 		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 2})
-		if doubt := n.heartbeatsStaleUntil - at.now; doubt != c.want {
+		if doubt := n.heartbeatsStaleUntil - at.Elapsed; doubt != c.want {
 			t.Errorf("%s: in doubt for %v, want %v", c.name, doubt, c.want)
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// nodeIngress receives the requests of one event loop. It passes them to the serving engine, or redirects the client to
+// NodeIngress receives the requests of one event loop. It passes them to the serving engine, or redirects the client to
 // the leader. A healthy node that does not lead accepts reads.
-type nodeIngress struct {
+type NodeIngress struct {
 	node           *Node
 	currentEngine  *Engine
 	engineIngress  *Ingress
@@ -18,14 +18,11 @@ type nodeIngress struct {
 	clientsToFlush []coord.Client
 }
 
-// NodeIngress is the type that Node.NewIngress returns.
-type NodeIngress = *nodeIngress
-
 // NewIngress returns the entry point for the requests of one event loop; see Engine.NewIngress.
-func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{node: n} }
+func (n *Node) NewIngress() *NodeIngress { return &NodeIngress{node: n} }
 
 // servingEngineIngress returns the Ingress of the serving engine, or nil if the node does not serve.
-func (i *nodeIngress) servingEngineIngress() *Ingress {
+func (i *NodeIngress) servingEngineIngress() *Ingress {
 	if i.node.Sidelined() {
 		return i.switchEngine(nil)
 	}
@@ -34,7 +31,7 @@ func (i *nodeIngress) servingEngineIngress() *Ingress {
 
 // switchEngine makes e the engine that receives requests, and returns its Ingress, or nil if e is nil. If the engine
 // has changed, it first flushes the previous engine's Ingress.
-func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
+func (i *NodeIngress) switchEngine(e *Engine) *Ingress {
 	if e != i.currentEngine {
 		if i.engineIngress != nil && i.engineIngress.Flush() { // the old engine handles or refuses its requests
 			i.engineIngress.Lend()
@@ -47,7 +44,7 @@ func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
 	return i.engineIngress
 }
 
-func (i *nodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op) {
+func (i *NodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op) {
 	leader := i.node.leaderHint()
 	if i.node.Sidelined() && i.node.isFrozen() {
 		leader = nil // the hint is stale, and may name this node
@@ -61,7 +58,7 @@ func (i *nodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op
 }
 
 // Publish takes a PUB, see Ingress.Publish.
-func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (i *NodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.Publish(c, req, p)
 		return
@@ -70,7 +67,7 @@ func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 }
 
 // PublishOwned takes a PUB, see Ingress.PublishOwned.
-func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+func (i *NodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.PublishOwned(c, req, p, own)
 		return
@@ -80,7 +77,7 @@ func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 }
 
 // PublishBatch takes a PUB_BATCH, see Ingress.PublishBatch.
-func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+func (i *NodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.PublishBatch(c, req, p, own)
 		return
@@ -92,14 +89,14 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 }
 
 // Backdate records how long the next publish has already waited in its listener; see Ingress.Backdate.
-func (i *nodeIngress) Backdate(waited time.Duration) {
+func (i *NodeIngress) Backdate(waited time.Duration) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.Backdate(waited)
 	}
 }
 
 // Request takes any other request, see Ingress.Request.
-func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+func (i *NodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if i.node.Sidelined() {
 		i.refuseNotLeader(c, req, op)
 		return
@@ -123,21 +120,21 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 }
 
 // Interrupt ends c's waiting PULLs, see Ingress.Interrupt.
-func (i *nodeIngress) Interrupt(c coord.Client) {
+func (i *NodeIngress) Interrupt(c coord.Client) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.Interrupt(c)
 	}
 }
 
 // Lend runs the work that Flush has deferred; see Ingress.Lend.
-func (i *nodeIngress) Lend() {
+func (i *NodeIngress) Lend() {
 	if i.engineIngress != nil {
 		i.engineIngress.Lend()
 	}
 }
 
 // Flush submits the received requests and sends the refusals; see Ingress.Flush.
-func (i *nodeIngress) Flush() (lend bool) {
+func (i *NodeIngress) Flush() (lend bool) {
 	if i.engineIngress != nil {
 		lend = i.engineIngress.Flush()
 	}

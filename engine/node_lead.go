@@ -41,8 +41,8 @@ func (g *logReplyCollector) recordReply(requestID uint64, log int, end replica.E
 // fenceLogs makes every log refuse rounds from epochs below the given one, and report where it ends.
 func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.epochFenceReplies.beginRequest(epoch, len(e.shards))
-	for i, s := range e.shards {
+	requestID := n.epochFenceReplies.beginRequest(epoch, len(e.Control().Shards))
+	for i, s := range e.Control().Shards {
 		l := n.logStates.getOrCreate(i)
 		if l.catchup != nil && l.catchup.request.Epoch < epoch {
 			n.cancelUnstartedCatchup(i)
@@ -66,7 +66,7 @@ func (n *Node) onAllLogsFenced() {
 		// before the state machine's next outputs are executed: if they went to this engine, the reopened one would not
 		// know which leader to follow.
 		n.servingEngine.Store(nil)
-		n.engine.Load().coord.Depose(notLeaderRefusal(n.leaderHint()).Text)
+		n.engine.Load().Control().Coordinator.Depose(notLeaderRefusal(n.leaderHint()).Text)
 		if n.diskFailed || n.shutdown.handingOver {
 			// Do not reopen the engine. A failed disk must not be read again before a restart, and a node that is
 			// shutting down needs no engine.
@@ -81,8 +81,8 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
 	n.engineLeaderEpoch = epoch
 	n.leaderAddr.Store(n.clientAddrsByNode[n.opts.Self])
-	requestID := n.openingRoundReplies.beginRequest(epoch, len(e.shards))
-	for i, s := range e.shards {
+	requestID := n.openingRoundReplies.beginRequest(epoch, len(e.Control().Shards))
+	for i, s := range e.Control().Shards {
 		s.Lead(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{
 				kind: nodeEventOpeningRoundCommitted, requestID: requestID, logNumber: i, logEnd: end,
@@ -100,8 +100,7 @@ func (n *Node) onOpeningRoundsCommitted() {
 	if e == nil || epoch != n.engineLeaderEpoch {
 		return
 	}
-	e.epoch.Store(uint32(epoch))
-	e.coord.Lead(wal.Epoch(epoch), func(err error) {
+	e.Control().Lead(wal.Epoch(epoch), func(err error) {
 		n.inbox.Push(nodeEvent{kind: nodeEventLeadResult, epoch: epoch, err: err})
 	})
 }
@@ -128,8 +127,8 @@ func (n *Node) startServing() {
 	if e == nil {
 		return
 	}
-	e.setWriteRefusal(nil)
-	e.coord.Freeze("")
+	setWriteRefusal(e, nil)
+	e.Control().Coordinator.Freeze("")
 	n.servingEngine.Store(e)
 }
 
@@ -164,15 +163,9 @@ func (n *Node) stopServing(o replica.StopServing) {
 	if h := n.leaderTransfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeaderRefusal(h)
 	}
-	e.setWriteRefusal(f)
-	e.coord.Freeze(other)
-	n.refusalWatchdog.startGracePeriod(n.now(), e.shards)
-}
-
-func (e *Engine) setWriteRefusal(f *port.Refusal) {
-	for _, s := range e.shards {
-		s.SetReadOnly(f)
-	}
+	setWriteRefusal(e, f)
+	e.Control().Coordinator.Freeze(other)
+	n.refusalWatchdog.startGracePeriod(n.now(), e.Control().Shards)
 }
 
 func (n *Node) applyQuorumState(o replica.SetQuorum) {
@@ -180,16 +173,23 @@ func (n *Node) applyQuorumState(o replica.SetQuorum) {
 	st.Quorum = o.State
 	n.latestStatus.Store(&st)
 	if e := n.servingEngine.Load(); e != nil && o.State == replica.ReadOnly {
-		e.setWriteRefusal(port.NewRefusal(o.Code, noMajorityText+retryAdvice))
+		setWriteRefusal(e, port.NewRefusal(o.Code, noMajorityText+retryAdvice))
 	}
 }
 
 func (n *Node) writeProbeRounds(epoch replica.Epoch) {
 	e := n.engine.Load()
-	requestID := n.probeRoundReplies.beginRequest(epoch, len(e.shards))
-	for i, s := range e.shards {
+	requestID := n.probeRoundReplies.beginRequest(epoch, len(e.Control().Shards))
+	for i, s := range e.Control().Shards {
 		s.SealProbeRound(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeEventProbeRoundSealed, requestID: requestID, logNumber: i, logEnd: end})
 		})
+	}
+}
+
+// setWriteRefusal makes every shard of e refuse publishes with f, or accept them if f is nil.
+func setWriteRefusal(e *Engine, f *port.Refusal) {
+	for _, s := range e.Control().Shards {
+		s.SetReadOnly(f)
 	}
 }

@@ -10,8 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
-	"github.com/mortarmq/mortarmq/internal/access/keycache"
-	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -20,26 +19,12 @@ import (
 // initialize checks the data directory, opens the control loop's device and the state file, and creates the state
 // machine. It also opens the engine if the node belongs to a cluster.
 func (n *Node) initialize() error {
-	if err := n.opts.Engine.awaitLateWrites(n.log); err != nil {
-		return err
-	}
-	if err := n.opts.Engine.checkFileFormatVersions(); err != nil {
-		return err
-	}
-	dev := &Engine{opts: n.opts.Engine, log: n.log}
-	d, err := dev.openDevice()
+	d, err := n.dataDir().Prepare()
 	if err != nil {
 		return err
 	}
 	n.disk = d
 	n.deviceWaker.Set(d)
-	if err := n.newShardDirChecker(d).check(0); err != nil {
-		return errors.Join(err, n.closeDevice())
-	}
-	if err := checkClusterDataDir(d, n.opts.Engine.DataDir); err != nil {
-		return errors.Join(err, n.closeDevice())
-	}
-	n.opts.Engine.disableCopyOnWrite(n.log)
 	n.stateFileBufferPool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
 	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.stateFileBufferPool, n.opts.Engine.DataDir,
 		uint16(n.opts.Self))
@@ -48,7 +33,7 @@ func (n *Node) initialize() error {
 	}
 	state, err := n.startupReplicaState()
 	if err == nil {
-		err = n.opts.Engine.checkFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
+		err = n.opts.Engine.CheckFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
 		n.featureLevelAtStart = state.Level
@@ -64,9 +49,6 @@ func (n *Node) initialize() error {
 	}
 	return nil
 }
-
-var errSurvivorIncomplete = errors.New("this node was catching up and is missing committed data, " +
-	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
 // startupReplicaState returns the replication state with which this node starts. A node with peers gets its stored
 // state, or an error if it has ever run alone.
@@ -87,10 +69,10 @@ func (n *Node) startupReplicaState() (wal.ReplicaState, error) {
 			"which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
 	case s.Learner:
 		// A learner has not copied everything yet.
-		return s, errSurvivorIncomplete
+		return s, ErrSurvivorIncomplete
 	}
 	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logStates.any((*logState).hasUnfinishedCatchup) {
-		return s, errors.Join(err, errSurvivorIncomplete)
+		return s, errors.Join(err, ErrSurvivorIncomplete)
 	}
 	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
 		n.log.Error("the last surviving node has a corrupt journal tail; "+
@@ -130,7 +112,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		}
 		openedBefore := state.Promised > 1 // a cluster forms with epoch 1, and creates its logs then
 		known := n.copyLogStartState(int(state.Logs), openedBefore)
-		e, err := n.openEngine(int(state.Logs), &known)
+		e, err := n.openEngine(int(state.Logs), &known, nil)
 		if err != nil {
 			return err
 		}
@@ -148,17 +130,17 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	m, err := replica.New(replica.Config{
 		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank,
 		Logs: cmp.Or(n.opts.Engine.Shards, n.opts.DefaultShards, 1), LogsRequired: n.opts.Engine.Shards != 0,
-		MaxLevel: n.opts.Engine.maxFeatureLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
+		MaxLevel: n.opts.Engine.HighestFeatureLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
 		PreviousLease: previousLease, QuorumTimeout: n.opts.QuorumTimeout,
 		SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
-		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserveBytes()), Rand: n.opts.Random,
+		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.SpaceReserveBytes()), Rand: n.opts.Random,
 	}, state, n.now())
 	if err != nil {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
 	}
 	n.stateMachine, n.diverged = m, state.Diverged
 	n.diskMonitor = diskMonitor{
-		log: n.log, stateMachine: m, cluster: &n.cluster, spaceReserveBytes: n.opts.Engine.spaceReserveBytes(),
+		log: n.log, stateMachine: m, cluster: &n.cluster, spaceReserveBytes: n.opts.Engine.SpaceReserveBytes(),
 		reportedSlowDisks: map[logOnNode]bool{},
 	}
 	n.catchupSource = catchupSource{
@@ -171,7 +153,7 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		publishRateLimitByLog: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
-		n.diskMonitor.updateSpace(n.now(), e.shards)
+		n.diskMonitor.updateSpace(n.now(), e.Control().Shards)
 	}
 	for log, l := range n.logStates {
 		if !l.catchupUnfinished {
@@ -219,10 +201,11 @@ func (n *Node) logShardCountMismatch(logs int) {
 }
 
 // openEngine opens the engine. Calls must not overlap. If the data is damaged, it marks the node as suspect, moves the
-// data aside, clears known.openedBefore and opens an empty engine, which then resyncs from the peers. A node without
-// peers returns the error instead, and leaves its data untouched.
-func (n *Node) openEngine(logs int, known *logStartState) (*Engine, error) {
-	e, err := n.tryOpenEngine(logs, *known)
+// data aside, clears known.OpenedBefore and opens an empty engine, which then resyncs from the peers. A node without
+// peers returns the error instead, and leaves its data untouched. The parameter scrubbed has the statistics of the
+// previous engine.
+func (n *Node) openEngine(logs int, known *LogStartState, scrubbed []wal.ScrubStats) (*Engine, error) {
+	e, err := n.tryOpenEngine(logs, *known, scrubbed)
 	switch {
 	case err == nil || !isDataDamage(err):
 		return e, err
@@ -237,8 +220,8 @@ func (n *Node) openEngine(logs int, known *logStartState) (*Engine, error) {
 	if err := n.setDamagedDataAside(err); err != nil {
 		return nil, err
 	}
-	known.openedBefore = false
-	return n.tryOpenEngine(logs, *known)
+	known.OpenedBefore = false
+	return n.tryOpenEngine(logs, *known, scrubbed)
 }
 
 // isDataDamage reports whether an engine failed to open because its data is damaged. A file with a newer format version
@@ -251,49 +234,38 @@ func isDataDamage(err error) bool {
 	return errors.Is(err, wal.ErrCorrupt)
 }
 
-func (n *Node) tryOpenEngine(logs int, known logStartState) (*Engine, error) {
-	o := n.opts.Engine
-	o.cluster = &clusterOptions{
-		Cluster: &n.cluster, logCount: logs,
-		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, randomJournalKey: n.opts.Random,
-		raiseFeatureLevel: n.raiseFeatureLevel, checkNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
-		clock: n.clusterTimekeeper.clock, deliveryReplicaState: &n.followerReadState.deliveryReplicaState,
-		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
-		historyBytes: n.opts.historyBytes(), logStartState: known,
-		persistedFeatureLevel: max(n.featureLevelAtStart, n.Handshake().FeatureLevel),
+func (n *Node) tryOpenEngine(logs int, known LogStartState, scrubbed []wal.ScrubStats) (*Engine, error) {
+	m := MemberOptions{
+		Cluster: &n.cluster, LogStartState: known, LogCount: logs,
+		HistoryBytes: n.opts.historyBytes(), RandomJournalKey: n.opts.Random,
+		Clock: n.WallClock(), DeliveryReplicaState: &n.followerReadState.deliveryReplicaState,
+		EarlierScrubStats: scrubbed, MarkSuspect: n.markSuspect, OnDiskFailure: n.reportDiskFailure,
+		OnLogDamaged:          func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
+		PersistedFeatureLevel: max(n.featureLevelAtStart, n.Handshake().FeatureLevel),
+		RaiseFeatureLevel:     n.raiseFeatureLevel, CheckNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
 	}
 	if n.cluster.Alone() {
-		o.cluster.becomingSingleNode = !n.stateFile.State().Alone && !n.stateFile.State().Suspect
+		m.BecomingSingleNode = !n.stateFile.State().Alone && !n.stateFile.State().Suspect
 		// Damage is handled as on a standalone broker.
-		o.cluster.markSuspect, o.cluster.onLogDamaged = nil, func(int) {}
+		m.MarkSuspect, m.OnLogDamaged = nil, func(int) {}
 	}
-	return Open(o)
+	return OpenMember(n.opts.Engine, m)
 }
 
 func (n *Node) setDamagedDataAside(reason error) error {
 	to := fmt.Sprint(wal.SetAsidePrefix, n.wallMs())
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
-	return n.withDevice(func(d Device) error {
-		// Keep the stamp files, which identify the shard directories (see package volume). The directories then still
-		// match each other if the move is interrupted.
-		set, err := n.newShardDirChecker(d).readStampFiles(0)
-		if err != nil {
-			return err
-		}
-		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName,
-			keycache.FileName, keycache.TempName, kafkahome.JoinFileName)
-		return wal.SetAside(deviceWaiter(d), n.opts.Engine.DataDir, to, keep)
-	})
+	return n.withDevice(func(d Device) error { return n.dataDir().SetAside(d, to) })
 }
 
-func (n *Node) newShardDirChecker(d Device) shardDirChecker {
-	return shardDirChecker{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
+func (n *Node) dataDir() NodeDir {
+	return NodeDir{Options: &n.opts.Engine, Log: n.log, HasPeers: !n.cluster.Alone()}
 }
 
 // withDevice opens a new Device, runs f with it, and closes it.
 func (n *Node) withDevice(f func(Device) error) error {
-	d, err := (&Engine{opts: n.opts.Engine, log: n.log}).openDevice()
+	d, err := n.dataDir().OpenDevice()
 	if err != nil {
 		return err
 	}
@@ -321,11 +293,14 @@ func (n *Node) readCatchupFloors(logs int) error {
 }
 
 // copyLogStartState copies the logs' catch-up state for the goroutine that opens the engine.
-func (n *Node) copyLogStartState(logs int, openedBefore bool) logStartState {
-	k := logStartState{make([]replica.Point, logs), make([]bool, logs), openedBefore}
+func (n *Node) copyLogStartState(logs int, openedBefore bool) LogStartState {
+	k := LogStartState{
+		CatchupFloors: make([]replica.Point, logs), CatchupUnfinishedByLog: make([]bool, logs),
+		OpenedBefore: openedBefore,
+	}
 	for log := range logs {
 		l := n.logStates.getOrCreate(log)
-		k.catchupFloors[log], k.catchupUnfinishedByLog[log] = l.catchupFloor, l.catchupUnfinished
+		k.CatchupFloors[log], k.CatchupUnfinishedByLog[log] = l.catchupFloor, l.catchupUnfinished
 	}
 	return k
 }
@@ -342,7 +317,7 @@ func (n *Node) closeEngine(e *Engine) error {
 	if e == nil {
 		return nil
 	}
-	if e.opts.Stepped {
+	if n.opts.Engine.Stepped {
 		return e.Close(context.Background()) // no real timers in a simulation
 	}
 	return closeAndLogIfSlow(e, slowCloseThreshold)
@@ -354,8 +329,9 @@ const slowCloseThreshold = 10 * time.Second
 // closeAndLogIfSlow closes e, and logs an error if that takes longer than logAfter. It has no timeout, because a write
 // that is still pending must not reach files that the next engine has opened.
 func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
+	log := e.Control().Options.Logger
 	logTimer := time.AfterFunc(logAfter, func() {
-		e.log.Error("engine shutdown is waiting for the disk or a stalled loop; "+
+		log.Error("engine shutdown is waiting for the disk or a stalled loop; "+
 			"this node is unavailable until that ends or the node is restarted", logevent.CloseStalled.Attr(),
 			"waiting", logAfter, "stacks", loopStackTraces(e.Loops()))
 	})
@@ -377,3 +353,6 @@ func toStoredReplicaState(p replica.Persistent) wal.ReplicaState {
 		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged, Level: p.Level,
 	}
 }
+
+// deviceWaiter returns a waiter with which synchronous code can wait for the operations that it submits to d.
+func deviceWaiter(d Device) runloop.DeviceWaiter { return runloop.DeviceWaiter{Device: d} }

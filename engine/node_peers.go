@@ -47,7 +47,7 @@ func (n *Node) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
-		n.clusterTimekeeper.clock.Disconnected(uint16(from))
+		n.clusterTimekeeper.Clock().Disconnected(uint16(from))
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerDisconnected, from: from})
 	case peerwire.Bulk:
 		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *catchupSender) bool { return s.peer == from }) })
@@ -128,7 +128,7 @@ func (n *Node) dispatchBulkFrame(ev *nodeEvent) {
 		}
 	case *peerwire.Trimmed:
 		if e := n.engine.Load(); e != nil {
-			n.diskMonitor.applyLeaderTrims(ev.from, f, e.coord)
+			n.diskMonitor.applyLeaderTrims(ev.from, f, e.Control().Coordinator)
 		}
 	default:
 		n.dispatchCatchupFrame(ev)

@@ -30,35 +30,35 @@ func (c *trio) pullerOf(n *Node, group string, topic uint16) (*puller, error) {
 
 // pull asks for messages that are there, and returns them.
 func (p *puller) pull(most uint16) (got []protocol.Msg, err error) {
-	p.t.Helper()
+	p.T.Helper()
 	m := protocol.Pull{SubscriptionID: p.sub.SubscriptionID, MemberID: p.sub.MemberID, MembershipEpoch: p.sub.MembershipEpoch,
 		AssignmentEpoch: p.sub.AssignmentEpoch, MaxMsgs: most, MaxBytes: 1 << 20}
 	_, err = p.ask(protocol.OpPull, m.AppendFrame(nil))
-	p.c.mu.Lock()
-	pushed := p.c.pushed[p.parsed:]
-	p.parsed = len(p.c.pushed)
-	p.c.mu.Unlock()
+	p.Client.Mu.Lock()
+	pushed := p.Client.Pushed[p.parsed:]
+	p.parsed = len(p.Client.Pushed)
+	p.Client.Mu.Unlock()
 	for len(pushed) > 0 {
 		op, payload, n, err := protocol.ParseFrame(pushed)
 		if err != nil || n == 0 {
-			p.t.Fatalf("pushed bytes are no frame: %v", err)
+			p.T.Fatalf("pushed bytes are no frame: %v", err)
 		}
 		pushed = pushed[n:]
 		switch op {
 		case protocol.OpMsg:
 			var m protocol.Msg
 			if err := m.Decode(payload); err != nil {
-				p.t.Fatal(err)
+				p.T.Fatal(err)
 			}
 			got = append(got, m)
 		case protocol.OpNotice:
-			m, confirm := confirmation(p.t, payload)
+			m, confirm := Confirmation(p.T, payload)
 			p.sub.AssignmentEpoch = m.AssignmentEpoch
 			if _, err := p.ask(protocol.OpControlAck, confirm); err != nil {
 				return got, err
 			}
 		default:
-			p.t.Fatalf("%v was pushed", op)
+			p.T.Fatalf("%v was pushed", op)
 		}
 	}
 	return got, err
@@ -85,7 +85,7 @@ func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 		}
 		defer func() {
 			if !alone {
-				n.ClientClosed(p.c)
+				n.ClientClosed(p.Client)
 			}
 		}()
 		for read = nil; len(read) < 10; {
@@ -133,17 +133,17 @@ func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 		{"DECLARE that looks a topic up which another leader may know", protocol.OpDeclare, lookup.AppendFrame(nil), protocol.CodeMetadataReadOnly},
 		{"HEARTBEAT", protocol.OpHeartbeat, beat.AppendFrame(nil), 0},
 	} {
-		if _, err := p.ask(r.op, r.frame); code(err) != r.want || (r.want == 0 && err != nil) {
+		if _, err := p.ask(r.op, r.frame); ErrorCode(err) != r.want || (r.want == 0 && err != nil) {
 			t.Errorf("%s: %v, want %v", r.what, err, r.want)
 		} else if err != nil && !strings.Contains(err.Error(), noMajorityText) {
 			t.Errorf("%s: the answer doesn't say why: %v", r.what, err)
 		}
 	}
-	if _, err := newNodePeer(t, n).publish(unknown); code(err) != protocol.CodeReadOnlyDegraded {
+	if _, err := newNodePeer(t, n).publish(unknown); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("PUB to a topic that another leader may know: %v, want 0x6002", err)
 	}
 	for _, flags := range []uint16{0, uint16(protocol.DurabilityMemory), uint16(protocol.DurabilityLocal)} {
-		if _, err := newNodePeer(t, n).publish(protocol.Pub{TopicID: topic, Flags: flags, Value: []byte("refused")}); code(err) != protocol.CodeReadOnlyDegraded {
+		if _, err := newNodePeer(t, n).publish(protocol.Pub{TopicID: topic, Flags: flags, Value: []byte("refused")}); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 			t.Errorf("PUB with flags %d: %v, want 0x6002", flags, err)
 		}
 	}
@@ -197,7 +197,7 @@ func TestNode_SteppingDownUsesUpNoAttempt(t *testing.T) {
 	n := c.nodes[leader]
 	n.runOnLoop(func() { n.stopServing(replica.StopServing{Why: replica.SteppedDown}) })
 	c.eventually("clients are sent away", func() bool { return n.servingEngine.Load() == nil })
-	n.ClientClosed(p.c)
+	n.ClientClosed(p.Client)
 	time.Sleep(100 * time.Millisecond) // what comes of it commits
 
 	next, _ := followers(leader)

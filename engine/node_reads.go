@@ -93,7 +93,7 @@ func (l *commitLagTracker) onHeartbeat(now time.Duration, leaderCommit replica.I
 // d. Otherwise the follower learns of it with the next round or heartbeat. Any goroutine may call it.
 func (n *Node) ExpediteCommits(follower replica.NodeID, d time.Duration) {
 	if e := n.servingEngine.Load(); e != nil {
-		for _, s := range e.shards {
+		for _, s := range e.Control().Shards {
 			s.ExpediteCommits(follower, d)
 		}
 	}

@@ -7,13 +7,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // commitWatch counts, by follower, the probes that report the commit of the last round that was sent to it. It drops
 // the rounds for the node in starved.
 type commitWatch struct {
-	Peers
+	port.Peers
 	lastRound, notices *[4]atomic.Uint64
 	starved            *atomic.Uint32
 }

@@ -3,7 +3,6 @@ package engine
 import (
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -102,7 +101,7 @@ func (r *engineReopener) isAttemptRunning() bool { return r.inProgress && !r.wai
 
 // isStalled reports whether opening the engine has taken so long that the disk counts as stalled.
 func (r *engineReopener) isStalled(now time.Duration) bool {
-	return r.inProgress && now-r.startedAt > diskStallTimeout
+	return r.inProgress && now-r.startedAt > DiskStallTimeout
 }
 
 func (r *engineReopener) postpone(o replica.Output) {
@@ -133,9 +132,7 @@ func (n *Node) reopenEngine(logs int) {
 			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
 		}
 		if old != nil {
-			for i := range old.shards {
-				scrubbed = append(scrubbed, old.shardStats(i).Scrub)
-			}
+			scrubbed = old.Control().ScrubStats()
 			failure := old.Err()
 			old = nil
 			n.reopener.closingEngine.Store(nil)
@@ -145,27 +142,11 @@ func (n *Node) reopenEngine(logs int) {
 				return nil, fmt.Errorf("the disk failed while the engine was closing: %s", failure.Error())
 			}
 		}
-		if err := n.withDevice(n.checkStateFileExists); err != nil {
+		if err := n.withDevice(n.dataDir().CheckStateFileExists); err != nil {
 			return nil, err
 		}
-		e, err := n.openEngine(logs, &known)
-		if e != nil {
-			e.earlierScrubStats = scrubbed
-		}
-		return e, err
+		return n.openEngine(logs, &known, scrubbed)
 	})
-}
-
-// checkStateFileExists returns an error if the node's files were removed while it runs. New journals would have no
-// state file beside them, and the next start would refuse them.
-func (n *Node) checkStateFileExists(d Device) error {
-	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
-	there, err := pathExists(d, state)
-	if there || err != nil {
-		return err
-	}
-	return fmt.Errorf("%s is gone: this node's files were removed while it was running; "+
-		"restart it with an empty data directory to resync from its peers", state)
 }
 
 // deliverReopenResult passes the result of opening the engine to the control loop. Any goroutine may call it.
@@ -191,10 +172,10 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 	// Make the new logs refuse epochs below the one that this node has promised, because the state machine assumes that
 	// they already do.
 	promised := n.stateMachine.State().Promised
-	for _, s := range e.shards {
+	for _, s := range e.Control().Shards {
 		s.FenceOlderEpochs(promised, false, notLeaderRefusal(n.leaderAddr.Load()), func(replica.End) {})
 	}
-	for log := range e.shards {
+	for log := range e.Control().Shards {
 		n.cancelUnstartedCatchup(log)
 	}
 	afterOpen, outputs := n.reopener.takePostponed()

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -63,7 +62,7 @@ func (n *Node) maybeBecomeSuspect() {
 		n.takeoverLastPossibleAt = n.now()
 		return
 	case metadata && leader != n.opts.Self &&
-		n.engine.Load().shards[0].JournalBytesInUse() > n.opts.Engine.maxJournalBytes()/2:
+		n.engine.Load().Control().Shards[0].JournalBytesInUse() > n.opts.Engine.MaxJournalBytes()/2:
 		// Start the repair now. Without metadata there are no checkpoints, so the journal would fill up.
 	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
 		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
@@ -77,7 +76,7 @@ func (n *Node) maybeBecomeSuspect() {
 			n.now()-n.takeoverLastPossibleAt > damagedLeaderTakeoverWait {
 			n.followerReadState.leadsWithDamagedFiles = true
 			for log, l := range n.logStates {
-				if l.damaged && e.shards[log].KeepLeadingDespiteDamage() {
+				if l.damaged && e.Control().Shards[log].KeepLeadingDespiteDamage() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
 						logevent.LeadingDamaged.Attr(), "log", log)
 				}
@@ -106,9 +105,7 @@ func (n *Node) metadataDamaged() bool {
 	if e == nil {
 		return false // checked again once it is open
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return slices.ContainsFunc(e.quarantineReports, isMetadataQuarantine)
+	return e.Control().MetadataQuarantined()
 }
 
 // startRepair starts rebuilding damaged files once there is a leader to get them from.
@@ -117,11 +114,11 @@ func (n *Node) startRepair(e *Engine) {
 	if leader == 0 || leader == n.opts.Self {
 		return
 	}
-	if e.checkRepairable() != nil {
-		n.reopenEngine(len(e.shards)) // reopening moves all data aside, and the node then resyncs
+	if !e.Control().Repairable() {
+		n.reopenEngine(len(e.Control().Shards)) // reopening moves all data aside, and the node then resyncs
 		return
 	}
-	for log := range e.shards {
+	for log := range e.Control().Shards {
 		if l := n.logStates.getOrCreate(log); l.repairing && l.catchup == nil {
 			l.nextCatchupFloor = l.endAtLastFence
 			n.stateMachine.Behind(n.now(), log)

@@ -68,7 +68,7 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			said := &logLines{}
+			said := &LogLines{}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.Engine.Shards, o.Engine.Logger = d.shards, slog.New(slog.NewTextHandler(said, nil))
 			})
@@ -92,16 +92,16 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 			}
 			c.eventually("the source stops at its damage", func() bool {
 				// A leader that finds its damage may transfer the leadership before its sender reports the failed read.
-				stopped := said.has("catchup.source_damaged") || said.has("cluster.damaged_leader_transfer")
+				stopped := said.Has("catchup.source_damaged") || said.Has("cluster.damaged_leader_transfer")
 				// If all nodes repair at once, the elections decide whether a source reaches its damage.
-				return (d.allKnow || stopped) && said.has("storage.segments_kept")
+				return (d.allKnow || stopped) && said.Has("storage.segments_kept")
 			})
 			if d.restart {
 				c.stop(first)
 				c.start(first)
 			}
 			c.eventually("the repair ends", func() bool {
-				return said.has("caught up in bulk", fmt.Sprint("node=", first))
+				return said.Has("caught up in bulk", fmt.Sprint("node=", first))
 			})
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
@@ -132,18 +132,18 @@ func segmentBytes(dir string) (total int64) {
 func TestNode_ARepairNeedsNoSpaceForASecondCopy(t *testing.T) {
 	t.Parallel()
 	const messages, messageBytes, reserve, spare = 384, 64 << 10, 4 << 20, 16 << 20
-	disk := &faults{}
+	disk := &Faults{}
 	c := newTrio(t, func(o *NodeOptions) {
 		if o.Self == 3 {
-			o.Engine.OpenDevice, o.Engine.SpaceReserve = disk.open(t), reserve
+			o.Engine.OpenDevice, o.Engine.SpaceReserve = disk.DeviceOpener(t), reserve
 		}
 	})
 	c.commitAll(c.declare("orders", 1).TopicID, 1, messages, messageBytes)
 	c.awaitInSync("before", 3)
 	dir := c.dirs[3]
-	disk.set(func(op *ring.Op) error {
+	disk.Set(func(op *ring.Op) error {
 		if op.Kind == ring.StatFS {
-			disk.free.Store(max(messages*messageBytes+spare-segmentBytes(dir), 1))
+			disk.Free.Store(max(messages*messageBytes+spare-segmentBytes(dir), 1))
 		}
 		return nil
 	})
@@ -154,7 +154,7 @@ func TestNode_ARepairNeedsNoSpaceForASecondCopy(t *testing.T) {
 	c.awaitInSync("after damage to a segment", 3)
 
 	c.stop(3)
-	remove(t, filepath.Join(dir, "journal"))
+	RemoveAll(t, filepath.Join(dir, "journal"))
 	c.start(3)
 	c.awaitInSync("after the loss of the journal", 3)
 }

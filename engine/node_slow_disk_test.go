@@ -3,7 +3,6 @@ package engine
 import (
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -36,36 +35,14 @@ func TestJudgePaces_FindsTheSlowNode(t *testing.T) {
 	}
 }
 
-// logLines keeps what is logged.
-type logLines struct {
-	mu   sync.Mutex
-	text []string
-}
-
-func (l *logLines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.text = append(l.text, string(b))
-	return len(b), nil
-}
-
-// has reports whether a line has all of the parts.
-func (l *logLines) has(parts ...string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.ContainsFunc(l.text, func(line string) bool {
-		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
-	})
-}
-
 // A follower's disk is slow: the others carry the quorum, and the leader says whose disk it is.
 func TestNode_ASlowDiskIsNamed(t *testing.T) {
 	t.Parallel()
-	said := &logLines{}
-	f := map[int]*faults{1: {}, 2: {}, 3: {}}
+	said := &LogLines{}
+	f := map[int]*Faults{1: {}, 2: {}, 3: {}}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Lease = steadyLease
-		o.Engine.OpenDevice = f[int(o.Self)].open(t)
+		o.Engine.OpenDevice = f[int(o.Self)].DeviceOpener(t)
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	})
 	topic := c.declare("orders", 1)
@@ -82,8 +59,8 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 	slow, _ := followers(c.leader())
 	name := `slow_node=` + c.nodes[slow].nameOf(slow)
 	var mu sync.Mutex
-	f[int(slow)].set(func(op *ring.Op) error {
-		if isSmallRound(op) {
+	f[int(slow)].Set(func(op *ring.Op) error {
+		if IsSmallRound(op) {
 			mu.Lock()
 			d := 30 * took
 			mu.Unlock()
@@ -99,15 +76,15 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 		mu.Lock()
 		took = min(took, time.Since(at)/20)
 		mu.Unlock()
-		return said.has("much more slowly than its peers", name)
+		return said.Has("much more slowly than its peers", name)
 	})
 	leader := c.nodes[c.leader()].Engine()
-	if list := leader.shards[0].Stats().Replicas; len(list) != 3 || list[0].Pace == 0 || list[0].LagBytes != 0 {
+	if list := leader.Control().Shards[0].Stats().Replicas; len(list) != 3 || list[0].Pace == 0 || list[0].LagBytes != 0 {
 		t.Errorf("the leader tells of %+v", list)
 	}
-	f[int(slow)].set(nil)
+	f[int(slow)].Set(nil)
 	c.eventually("it is as fast as the others again", func() bool {
 		publish()
-		return said.has("as fast as its peers again", name)
+		return said.Has("as fast as its peers again", name)
 	})
 }

@@ -130,7 +130,7 @@ const rateAdjustInterval = 100 * time.Millisecond
 const liveStreamJoinTimeout = 10 * time.Second
 
 // maxCatchupSenders bounds a node's transfers: one for each log of each follower.
-const maxCatchupSenders = 2 * maxShards
+const maxCatchupSenders = 2 * MaxShardCount
 
 // onCatchupRequest handles one CATCHUP frame, and starts sending after the request's last frame. The parameter
 // legitimate is true if this node has led or has voted for the requester. The parameter complete is true if this node's
@@ -143,7 +143,7 @@ func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catc
 		earlier := func(old *catchupSender) bool { return old != s && old.catchupTarget == s.catchupTarget }
 		reason := ""
 		switch {
-		case e == nil || s.log >= len(e.shards) || !legitimate || len(src.senders) >= maxCatchupSenders:
+		case e == nil || s.log >= len(e.Control().Shards) || !legitimate || len(src.senders) >= maxCatchupSenders:
 			reason = "this node is not the leader and did not vote for the requester"
 		case !complete:
 			reason = "this node's log is incomplete: its own catch-up has not finished"
@@ -153,7 +153,7 @@ func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catc
 			src.cluster.Peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
 			return
 		}
-		s.shards, s.coord, s.peerNextSequences = e.shards, e.coord, map[wal.StreamID]uint64{}
+		s.shards, s.coord, s.peerNextSequences = e.Control().Shards, e.Control().Coordinator, map[wal.StreamID]uint64{}
 		_, s.initialCommitLatency = s.shards[s.log].LogBytesAndLatency()
 		if i := slices.IndexFunc(src.senders, earlier); i >= 0 {
 			s.inheritFrom(src.senders[i])
@@ -419,7 +419,7 @@ func (src *catchupSource) updatePublishRateLimit(log int) {
 	}
 	src.publishRateLimitByLog[log] = limit
 	if e := src.engine.Load(); e != nil {
-		e.shards[log].ThrottlePublishes(limit)
+		e.Control().Shards[log].ThrottlePublishes(limit)
 	}
 }
 

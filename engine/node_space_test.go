@@ -18,36 +18,24 @@ import (
 
 // Three nodes whose disks have different sizes.
 
-// smallReserve is what messages leave free here, so that a test needn't write much to come to the end of it.
-const smallReserve = 4 << 20
-
 // newSmallReserveTrio starts nodes with a small space reserve and little history, so that a follower which waits for
 // disk space soon needs a bulk catch-up.
-func newSmallReserveTrio(t *testing.T, tune ...func(*NodeOptions)) (*trio, map[replica.NodeID]*faults) {
+func newSmallReserveTrio(t *testing.T, tune ...func(*NodeOptions)) (*trio, map[replica.NodeID]*Faults) {
 	t.Helper()
-	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
+	f := map[replica.NodeID]*Faults{1: {}, 2: {}, 3: {}}
 	return newTrio(t, func(o *NodeOptions) {
 		o.Lease = steadyLease
-		o.Engine.OpenDevice, o.Engine.SpaceReserve, o.HistoryBytes = f[o.Self].open(t), smallReserve, 64<<10
+		o.Engine.OpenDevice, o.Engine.SpaceReserve, o.HistoryBytes = f[o.Self].DeviceOpener(t), SmallReserve, 64<<10
 		for _, also := range tune {
 			also(o)
 		}
 	}), f
 }
 
-// nearlyFull reports less free space than the reserve, or ends that. Writes still succeed, as on a real disk.
-func (f *faults) nearlyFull(full bool) {
-	free := int64(0)
-	if full {
-		free = smallReserve / 2
-	}
-	f.free.Store(free)
-}
-
 // storedRoundBytes returns how many bytes of rounds a node's log has stored.
 func (c *trio) storedRoundBytes(id replica.NodeID) uint64 {
 	if e := c.nodes[id].Engine(); e != nil {
-		return e.shards[0].Stats().RoundBytes
+		return e.Control().Shards[0].Stats().RoundBytes
 	}
 	return 0
 }
@@ -89,7 +77,7 @@ func TestNode_FollowerKeepsItsSpaceReserve(t *testing.T) {
 	topic := c.declare("orders", 1).TopicID
 	leader := c.leader()
 	small, other := followers(leader)
-	f[small].nearlyFull(true)
+	f[small].NearlyFull(true)
 	c.awaitFullDisks(small, small)
 	c.awaitFullDisks(leader, small)
 	const many, bytes = 1500, 16 << 10
@@ -116,7 +104,7 @@ func TestNode_FollowerKeepsItsSpaceReserve(t *testing.T) {
 		t.Error("it gives up what it has for what it has no room for")
 	}
 
-	f[small].nearlyFull(false)
+	f[small].NearlyFull(false)
 	c.eventually("it catches up when there is room", func() bool { return !c.nodes[small].Status().Behind })
 	c.awaitFullDisks(small)
 	c.stop(other)
@@ -129,7 +117,7 @@ func TestNode_FullFollowerTakesRoundsThatTheQuorumNeeds(t *testing.T) {
 	topic := c.declare("orders", 1).TopicID
 	leader := c.leader()
 	small, other := followers(leader)
-	f[small].nearlyFull(true)
+	f[small].NearlyFull(true)
 	c.awaitFullDisks(leader, small)
 	c.commitAll(topic, 1, 20, 1000) // by the others
 	c.stop(other)
@@ -143,7 +131,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	topic, other := c.declare("orders", 1).TopicID, c.declare("payments", 1).TopicID
 	small, _ := followers(c.leader())
 	c.commitAll(topic, 1, 10, 1000)
-	f[small].nearlyFull(true)
+	f[small].NearlyFull(true)
 	c.awaitFullDisks(small, small)
 	const many, bytes = 1000, 16 << 10
 	c.commitAll(topic, 11, many, bytes)
@@ -175,7 +163,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	var next time.Time
 	c.eventually("it has everything else", func() bool {
 		if e := c.nodes[small].Engine(); e != nil && time.Now().After(next) {
-			f[small].free.Store(smallReserve/2 + e.shards[0].JournalBytesInUse()) // a slow majority may have had it take some of it
+			f[small].Free.Store(SmallReserve/2 + e.Control().Shards[0].JournalBytesInUse()) // a slow majority may have had it take some of it
 			tries()
 			next = time.Now().Add(5 * time.Second)
 		}
@@ -198,47 +186,47 @@ func TestNode_PublishesNeedAMajorityWithRoom(t *testing.T) {
 	c.eventually("publishes are refused that only the leader has room for", func() bool {
 		leader = c.leader()
 		a, b = followers(leader)
-		f[leader].nearlyFull(false)
-		f[a].nearlyFull(true)
-		f[b].nearlyFull(true)
+		f[leader].NearlyFull(false)
+		f[a].NearlyFull(true)
+		f[b].NearlyFull(true)
 		_, err := newNodePeer(t, c.nodes[leader]).publish(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: stored - 99, Value: []byte("refused")})
 		if err != nil {
 			refusal = err.Error()
 		} else {
 			stored++ // before the nodes have looked at their disks
 		}
-		return code(err) == protocol.CodeStorageHighWatermark
+		return ErrorCode(err) == protocol.CodeStorageHighWatermark
 	})
 	if names := fmt.Sprintf("of these nodes: %d, %d;", min(a, b), max(a, b)); !strings.Contains(refusal, names) {
 		t.Errorf("%q doesn't say %q", refusal, names)
 	}
 	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.tryAckAll("g", topic, int(stored)) })
-	f[a].nearlyFull(false)
+	f[a].NearlyFull(false)
 	c.commit(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: stored - 99, Value: []byte("taken")}) // by itself
 	c.eventually("the group goes on", func() bool { return c.tryAckAll("g", topic, int(stored)+1) })
 }
 
 func TestNode_ALeaderWithAFullDiskHandsOverToOneWithRoom(t *testing.T) {
 	t.Parallel()
-	said := &logLines{}
+	said := &LogLines{}
 	c, f := newSmallReserveTrio(t, func(o *NodeOptions) { o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil)) })
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 100, 100)
 
 	// A busy machine may have another node elected at any time. Then that one's disk is full next.
 	handedOver := func(from, to replica.NodeID) bool {
-		return said.has("cluster: "+replica.EventHandsOver.String(), "node="+c.nodes[from].nameOf(from), "peer="+c.nodes[from].nameOf(to))
+		return said.Has("cluster: "+replica.EventHandsOver.String(), "node="+c.nodes[from].nameOf(from), "peer="+c.nodes[from].nameOf(to))
 	}
 	c.eventually("a leader with a full disk hands over", func() bool {
 		small := c.leader()
 		most, least := followers(small)
-		f[small].free.Store(1 << 30)
-		f[least].free.Store(1 << 30)
-		f[most].free.Store(2 << 30)
+		f[small].Free.Store(1 << 30)
+		f[least].Free.Store(1 << 30)
+		f[most].Free.Store(2 << 30)
 		c.eventually("the nodes have looked at their disks", func() bool {
 			return c.space(least).Room < 1<<30 && c.space(most).Room > 1<<30 && !c.space(small).Full
 		})
-		f[small].nearlyFull(true)
+		f[small].NearlyFull(true)
 		c.leader(small)
 		if handedOver(small, least) {
 			t.Errorf("node %d hands over to %d, node %d has the most room", small, least, most)
@@ -249,11 +237,11 @@ func TestNode_ALeaderWithAFullDiskHandsOverToOneWithRoom(t *testing.T) {
 
 	// When all are full nobody hands over any more, and consumers go on.
 	for id := range f {
-		f[id].nearlyFull(true)
+		f[id].NearlyFull(true)
 	}
 	c.eventually("a publish is refused", func() bool {
 		_, err := newNodePeer(t, c.nodes[c.leader()]).publish(protocol.Pub{TopicID: topic, Value: []byte("refused")})
-		return code(err) == protocol.CodeStorageHighWatermark
+		return ErrorCode(err) == protocol.CodeStorageHighWatermark
 	})
 	before := c.nodes[c.leader()].Status().Epoch
 	c.eventually("a group acknowledges everything while all disks are full", func() bool { return c.tryAckAll("g", topic, 200) })
@@ -287,7 +275,7 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	c.commitAll(topic, 1, many, bytes)
 	c.awaitInSync("before", small)
 	c.eventually("it has most in files", func() bool { return stored() > many*bytes/2 })
-	f[small].nearlyFull(true)
+	f[small].NearlyFull(true)
 	other := c.declare("others", 1).TopicID
 	c.eventually("whoever leads knows that it is full", func() bool {
 		c.commit(protocol.Pub{TopicID: other, Value: []byte("a node without anything to write doesn't look at its disk")})
@@ -303,12 +291,12 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	})
 	c.eventually("the follower has removed it, too, although it has no room for what comes before that in the log", func() bool {
 		if e := c.nodes[small].Engine(); e != nil {
-			shard.Hooks(e.shards[0]).RequestSweep() // or it takes two half minutes
+			shard.Hooks(e.Control().Shards[0]).RequestSweep() // or it takes two half minutes
 		}
 		time.Sleep(50 * time.Millisecond)
 		return stored() < many*bytes/4
 	})
-	f[small].nearlyFull(false)
+	f[small].NearlyFull(false)
 	c.eventually("it catches up when there is room", func() bool { return !c.nodes[small].Status().Behind })
 	c.awaitInSync("afterwards", small)
 }

@@ -50,7 +50,7 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			said := &logLines{}
+			said := &LogLines{}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.Engine.Shards, o.Engine.SegmentMaxBytes = 1, 8<<20
 				o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
@@ -73,13 +73,13 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 				c.start(id + 1)
 			}
 			c.eventually("the source stops at its damage", func() bool {
-				return said.has("catchup.source_damaged") && said.has("storage.segments_kept")
+				return said.Has("catchup.source_damaged") && said.Has("storage.segments_kept")
 			})
 			if d.restart {
 				c.stop(3)
 				c.start(3)
 			}
-			c.eventually("the repair ends", func() bool { return said.has("caught up in bulk", "node=3") })
+			c.eventually("the repair ends", func() bool { return said.Has("caught up in bulk", "node=3") })
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
 				attempt++

@@ -332,7 +332,7 @@ func (c *trio) start(id replica.NodeID) {
 
 // open opens a node, which the others don't reach yet.
 func (c *trio) open(id replica.NodeID) (*Node, error) {
-	o := NodeOptions{Engine: testOptions(c.dirs[id]), Self: id, Rank: int(id) - 1, Peers: meshPeers{c.m, id}, Lease: trioLease}
+	o := NodeOptions{Engine: SmallOptions(c.dirs[id]), Self: id, Rank: int(id) - 1, Peers: meshPeers{c.m, id}, Lease: trioLease}
 	out := io.Discard
 	if os.Getenv("MORTARMQ_TEST_LOG") != "" {
 		out = os.Stderr
@@ -379,22 +379,22 @@ func (c *trio) leader(not ...replica.NodeID) replica.NodeID {
 
 // nodePeer drives a node the way one event loop would.
 type nodePeer struct {
-	peer
-	in *nodeIngress
+	Peer
+	in *NodeIngress
 }
 
 func newNodePeer(t testing.TB, n *Node) *nodePeer {
-	p := &nodePeer{peer: peer{t: t, c: newTestClient()}, in: n.NewIngress()}
+	p := &nodePeer{Peer: Peer{T: t, Client: NewClient()}, in: n.NewIngress()}
 	return p
 }
 
 func (p *nodePeer) declare(name string, partitions uint16) (protocol.DeclareResult, error) {
-	p.t.Helper()
-	req := p.c.request()
+	p.T.Helper()
+	req := p.Client.NextRequest()
 	d := protocol.Declare{Topic: []byte(name), Partitions: partitions}
-	p.in.Request(p.c, req, protocol.OpDeclare, payloadOf(d.AppendFrame(nil)))
-	flush(p.in)
-	b, err := p.c.answer(p.t, req)
+	p.in.Request(p.Client, req, protocol.OpDeclare, PayloadOf(d.AppendFrame(nil)))
+	Flush(p.in)
+	b, err := p.Client.Answer(p.T, req)
 	var res protocol.DeclareResult
 	if err == nil {
 		err = res.Decode(b)
@@ -403,11 +403,11 @@ func (p *nodePeer) declare(name string, partitions uint16) (protocol.DeclareResu
 }
 
 func (p *nodePeer) publish(m protocol.Pub) (protocol.PubResult, error) {
-	p.t.Helper()
-	req := p.c.request()
-	p.in.Publish(p.c, req, &m)
-	flush(p.in)
-	return p.result(req)
+	p.T.Helper()
+	req := p.Client.NextRequest()
+	p.in.Publish(p.Client, req, &m)
+	Flush(p.in)
+	return p.Result(req)
 }
 
 func TestNode_ThreeNodesFormAClusterAndCommit(t *testing.T) {
@@ -526,15 +526,15 @@ func catchUpInBulk(t *testing.T, lost func(peerwire.BulkFrame) bool) {
 	const n = 3000
 	var reqs []uint64
 	for i := range uint64(n) {
-		reqs = append(reqs, p.c.request())
-		p.in.Publish(p.c, reqs[i], &protocol.Pub{TopicID: topic.TopicID, Partition: uint16(i % 3), ProducerID: 9, ProducerSeq: i/3 + 1, Value: make([]byte, 1000)})
+		reqs = append(reqs, p.Client.NextRequest())
+		p.in.Publish(p.Client, reqs[i], &protocol.Pub{TopicID: topic.TopicID, Partition: uint16(i % 3), ProducerID: 9, ProducerSeq: i/3 + 1, Value: make([]byte, 1000)})
 		if i%100 == 99 {
-			flush(p.in)
+			Flush(p.in)
 		}
 	}
-	flush(p.in)
+	Flush(p.in)
 	for i, r := range reqs {
-		if _, err := p.result(r); err != nil {
+		if _, err := p.Result(r); err != nil {
 			// An election on a busy machine: in order, and recognised if it was stored.
 			c.commit(protocol.Pub{TopicID: topic.TopicID, Partition: uint16(i % 3), ProducerID: 9, ProducerSeq: uint64(i)/3 + 1, Value: make([]byte, 1000)})
 		}
@@ -713,3 +713,9 @@ func TestGather_IgnoresRepliesToEarlierRequests(t *testing.T) {
 		t.Errorf("%+v", g)
 	}
 }
+
+// Limits of package shard that tests of the node depend on.
+const (
+	minSamples  = 32
+	resendAfter = time.Second
+)

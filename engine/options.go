@@ -134,8 +134,8 @@ type Options struct {
 	// Latency, if set, receives the timing of publishes, flushes and deliveries.
 	Latency *stat.Latency
 
-	// cluster is set by Node.
-	cluster *clusterOptions
+	// member is set by OpenMember, and is nil on a standalone broker.
+	member *MemberOptions
 }
 
 // Clock is an engine's source of time. Any goroutine may call it.
@@ -173,11 +173,11 @@ func DefaultOptions(dir string) Options {
 const (
 	maxShards                    = volume.MaxShards
 	maxCommitInterval            = time.Millisecond // the longest that an inline write may block an event loop
-	minJournalFileBytes          = 2 << 20          // fits a round of many messages and the file's header
+	MinJournalFileBytes          = 2 << 20          // fits a round of many messages and the file's header
 	maxJournalFileBytes          = 1 << 30
 	minSimulatedJournalFileBytes = 128 << 10
-	minMemoryBytes               = 96 << 20 // fits the buffers for two rounds of 17 MiB and a segment read
-	minTailBytes                 = 1 << 20
+	MinMemoryBytes               = 96 << 20 // fits the buffers for two rounds of 17 MiB and a segment read
+	MinTailBytes                 = 1 << 20
 	minWritebackLagBytes         = 64 << 20
 	minScrubBytesPerSecond       = 64 << 10
 	maxScrubBytesPerSecond       = 16 << 30
@@ -187,20 +187,21 @@ const (
 	maxPartitionsPerTopic        = 65534          // 0xFFFF is protocol.AnyPartition
 )
 
-// maxJournalBytes is how large a journal may become.
-func (o *Options) maxJournalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
+// MaxJournalBytes is how large a journal may become.
+func (o *Options) MaxJournalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
 
-// defaultSpaceReserveBytes is the default of Options.SpaceReserve. The reserve ensures that every acknowledged message
+// DefaultSpaceReserveBytes is the default of Options.SpaceReserve. The reserve ensures that every acknowledged message
 // can later be written to its segment.
-const defaultSpaceReserveBytes = 64 << 20
+const DefaultSpaceReserveBytes = 64 << 20
 
-func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defaultSpaceReserveBytes) }
+// SpaceReserveBytes returns SpaceReserve, or its default.
+func (o *Options) SpaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, DefaultSpaceReserveBytes) }
 
 // maxWritebackLagBytes is how much committed data may wait for its segments before the shard stops taking publishes.
 func (o *Options) maxWritebackLagBytes() int64 { return max(minWritebackLagBytes, o.MemoryBytes/2) }
 
-// maxUnflushedBytes is how much busy topics may commit on the followers' disks while the leader's journal stalls.
-func (o *Options) maxUnflushedBytes() int64 { return o.MemoryBytes / 6 }
+// MaxUnflushedBytes is how much busy topics may commit on the followers' disks while the leader's journal stalls.
+func (o *Options) MaxUnflushedBytes() int64 { return o.MemoryBytes / 6 }
 
 // Validate reports every option that is out of its bounds.
 func (o *Options) Validate() error {
@@ -214,7 +215,7 @@ func (o *Options) Validate() error {
 	check(o.Shards >= 0 && o.Shards <= maxShards, "shards is %d: use 1 to %d, or 0 for the default", o.Shards, maxShards)
 	check(o.SegmentMaxBytes >= minSegmentMaxBytes && o.SegmentMaxBytes <= maxSegmentMaxBytes,
 		"segment_max_bytes is %d: use %d to %d", o.SegmentMaxBytes, minSegmentMaxBytes, maxSegmentMaxBytes)
-	smallest := int64(minJournalFileBytes)
+	smallest := int64(MinJournalFileBytes)
 	if o.Stepped {
 		smallest = minSimulatedJournalFileBytes
 	}
@@ -226,9 +227,9 @@ func (o *Options) Validate() error {
 		"journal_queue_depth is %d: use 1 to %d, or 0 for the default", o.JournalQueueDepth, wal.MaxRoundsInFlight)
 	check(o.CommitInterval >= 0 && o.CommitInterval <= maxCommitInterval,
 		"commit_interval_us is %d: use 0 to %d", o.CommitInterval.Microseconds(), maxCommitInterval.Microseconds())
-	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
-	check(o.MemoryBytes < minMemoryBytes || (o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2),
-		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)
+	check(o.MemoryBytes >= MinMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, MinMemoryBytes)
+	check(o.MemoryBytes < MinMemoryBytes || (o.TailBytes >= MinTailBytes && o.TailBytes <= o.MemoryBytes/2),
+		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, MinTailBytes, o.MemoryBytes)
 	check(o.ScrubBytes == 0 || (o.ScrubBytes >= minScrubBytesPerSecond && o.ScrubBytes <= maxScrubBytesPerSecond),
 		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytesPerSecond, int64(maxScrubBytesPerSecond))
 	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "the scrub delay is %v and the interval %v: neither may be negative", o.ScrubAfter, o.ScrubEvery)
@@ -253,3 +254,7 @@ func (o *Options) Validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+// ShardDir returns a shard's directory: the data directory for the first, and for the others a subdirectory, which can
+// be a mount point.
+func (o *Options) ShardDir(i int) string { return volume.Dir(o.DataDir, i) }

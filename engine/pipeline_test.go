@@ -10,10 +10,10 @@ import (
 // the seventh.
 func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 	t.Parallel()
-	e := mustOpen(t, testOptions(t.TempDir()))
-	defer mustClose(t, e)
-	p := newPeer(t, e)
-	topic := p.declare("t", 1).TopicID
+	e := MustOpen(t, SmallOptions(t.TempDir()))
+	defer MustClose(t, e)
+	p := NewPeer(t, e)
+	topic := p.Declare("t", 1).TopicID
 	const last, bad = 100, 7
 	send := func(from int, spoil bool) (reqs []uint64) {
 		for n := from; n <= last; n++ {
@@ -21,24 +21,24 @@ func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 			if spoil && n == bad {
 				m.Partition = 9 // of one
 			}
-			reqs = append(reqs, p.send(m))
+			reqs = append(reqs, p.Send(m))
 		}
-		flush(p.in)
+		Flush(p.Ingress)
 		return reqs
 	}
 	for i, req := range send(1, true) {
-		res, err := p.result(req)
+		res, err := p.Result(req)
 		switch n := i + 1; {
 		case n < bad && (err != nil || res.Sequence != uint64(n)):
 			t.Errorf("publish %d: %+v, %v", n, res, err)
 		case n == bad && err == nil:
 			t.Errorf("publish %d, which is for no partition, got %+v", n, res)
-		case n > bad && code(err) != protocol.CodeSeqGap:
+		case n > bad && ErrorCode(err) != protocol.CodeSeqGap:
 			t.Errorf("publish %d: %+v, %v, want 0x0010", n, res, err)
 		}
 	}
 	for i, req := range send(bad, false) {
-		if res, err := p.result(req); err != nil || res.Sequence != uint64(bad+i) {
+		if res, err := p.Result(req); err != nil || res.Sequence != uint64(bad+i) {
 			t.Errorf("publish %d, sent again: %+v, %v", bad+i, res, err)
 		}
 	}

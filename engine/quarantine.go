@@ -18,8 +18,8 @@ func (e *Engine) addQuarantined(r ...wal.QuarantineReport) {
 // notified so that it can repair it.
 func (e *Engine) onDamageFound(journal int, r wal.QuarantineReport) {
 	e.addQuarantined(r)
-	if c := e.opts.cluster; c != nil && r.Stream.Kind == wal.Messages {
-		c.onLogDamaged(journal)
+	if c := e.opts.member; c != nil && r.Stream.Kind == wal.Messages {
+		c.OnLogDamaged(journal)
 	}
 }
 

@@ -64,7 +64,7 @@ func (e *Engine) recoverShards() (err error) {
 		epoch = max(epoch, r.Epoch)
 		e.logRecoveryAndQuarantine(i, r)
 	}
-	if c := e.opts.cluster; c != nil {
+	if c := e.opts.member; c != nil {
 		if err := e.checkRepairable(); err != nil && !c.Alone() {
 			return err
 		}
@@ -86,7 +86,7 @@ func (e *Engine) recoverShards() (err error) {
 			e.coord.SetFirstStored(id.Topic, id.Partition, first)
 		}
 		e.shards[i].InitFromRecovery(epoch, r)
-		if e.opts.cluster != nil && r.DedupLost != nil && recoveries[0].Metadata != nil {
+		if e.opts.member != nil && r.DedupLost != nil && recoveries[0].Metadata != nil {
 			e.shards[i].WithholdDedupSnapshots()
 		}
 		for _, q := range r.Quarantined {
@@ -96,14 +96,14 @@ func (e *Engine) recoverShards() (err error) {
 	e.coord.Epoch(epoch)
 	// If messages use a topic id that the metadata has not assigned, the metadata is older than the data and could
 	// assign that id again. That is an error, except on a cluster node whose metadata may simply be lagging.
-	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.cluster.metadataMayLag() {
+	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.member.metadataMayLag() {
 		return err
 	}
 	for _, s := range e.shards {
 		s.MarkDeletedTopics(e.coord.LastTopic())
 	}
-	if c := e.opts.cluster; c != nil {
-		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinishedByLog)
+	if c := e.opts.member; c != nil {
+		e.coord.SetUnapplied(recoveries[0].Pending, c.CatchupUnfinishedByLog)
 	}
 	for i, r := range recoveries {
 		if r.JournalLost {
@@ -119,10 +119,10 @@ func (e *Engine) recoverShards() (err error) {
 	if err := e.advanceToTrimPoints(recoveries); err != nil {
 		return err
 	}
-	if c := e.opts.cluster; c != nil {
+	if c := e.opts.member; c != nil {
 		for i, r := range recoveries {
 			if err := e.shards[i].JoinCluster(
-				c.Cluster, r, c.catchupFloors[i], c.catchupUnfinishedByLog[i], c.historyBytes,
+				c.Cluster, r, c.CatchupFloors[i], c.CatchupUnfinishedByLog[i], c.HistoryBytes,
 			); err != nil {
 				return err
 			}
@@ -149,9 +149,9 @@ func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 	for _, r := range recoveries {
 		pending, intact = append(pending, r.Pending...), intact && !r.JournalLost
 	}
-	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil &&
-		e.opts.cluster.becomingSingleNode {
-		return errSurvivorIncomplete
+	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.member != nil &&
+		e.opts.member.BecomingSingleNode {
+		return ErrSurvivorIncomplete
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 // its trim point, because new messages with lower sequences would count as trimmed. A node with peers skips this,
 // because it learns from them where the partitions end.
 func (e *Engine) advanceToTrimPoints(recoveries []*wal.Recovery) error {
-	if c := e.opts.cluster; c != nil && !c.Alone() {
+	if c := e.opts.member; c != nil && !c.Alone() {
 		return nil
 	}
 	var errs []error
@@ -201,7 +201,7 @@ func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 			continue
 		}
 		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue",
-			logevent.StartedWithFullDisk.Attr(), "journal", i, "dir", e.shardDir(i))
+			logevent.StartedWithFullDisk.Attr(), "journal", i, "dir", e.opts.ShardDir(i))
 		for _, round := range r.Unwritten {
 			e.coord.RestoreTail(i, round)
 		}
@@ -224,8 +224,8 @@ func (e *Engine) logRecoveryAndQuarantine(journal int, r *wal.Recovery) {
 			"a resent publish from before the crash may be stored twice",
 			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
 	}
-	if c := e.opts.cluster; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
-		c.onLogDamaged(journal)
+	if c := e.opts.member; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
+		c.OnLogDamaged(journal)
 	}
 	if r.Metadata != nil {
 		e.coord.Quarantine(r.Metadata.Cause)
@@ -239,7 +239,7 @@ func (e *Engine) logRecoveryAndQuarantine(journal int, r *wal.Recovery) {
 }
 
 func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
-	dir := e.shardDir(i)
+	dir := e.opts.ShardDir(i)
 	o := wal.OpenOptions{
 		Journal: wal.JournalOptions{
 			Dir: filepath.Join(dir, journalDirName, fmt.Sprint(i)), ID: i,
@@ -250,7 +250,7 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 		Store: wal.StoreOptions{
 			Dir: dir, Journal: i, SegmentMaxBytes: e.opts.SegmentMaxBytes,
 			WriteOutMost: e.opts.MemoryBytes / 4,
-			SweepMost:    e.opts.maxJournalBytes() / 2,
+			SweepMost:    e.opts.MaxJournalBytes() / 2,
 			Pool:         e.shardBufferPools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
 			MaxOpenFiles: e.openFilesPerStore(),
 			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
@@ -276,9 +276,9 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	if o.Store.ScrubBytes == 0 {
 		o.Store.ScrubBytes = -1
 	}
-	if c := e.opts.cluster; c != nil {
+	if c := e.opts.member; c != nil {
 		o.Replicated, o.Alone, o.Suspect, o.Made, o.Journal.Random =
-			true, c.Alone(), c.markSuspect, c.openedBefore, c.randomJournalKey
+			true, c.Alone(), c.MarkSuspect, c.OpenedBefore, c.RandomJournalKey
 	}
 	return o
 }

@@ -14,13 +14,13 @@ import (
 // An idle standalone broker replaces the damaged logs that would otherwise fail its next start.
 func TestEngine_ScrubReplacesADamagedLedgerAndMetadataLog(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
-	e := mustOpen(t, o)
+	o := SmallOptions(t.TempDir())
+	e := MustOpen(t, o)
 	topic, _ := publishFiveAckThree(t, e)
-	mustClose(t, e)
+	MustClose(t, e)
 
 	o.ScrubAfter, o.ScrubEvery = time.Millisecond, time.Second
-	e = mustOpen(t, o)
+	e = MustOpen(t, o)
 	garbage := []byte("overwritten by the test")
 	for _, name := range []string{"ledger/0/delivery.mql", "metadata/mmml-00000000000000000001.log"} {
 		f, err := os.OpenFile(filepath.Join(o.DataDir, name), os.O_WRONLY, 0)
@@ -33,36 +33,36 @@ func TestEngine_ScrubReplacesADamagedLedgerAndMetadataLog(t *testing.T) {
 		f.Close()
 	}
 	await.True(t, "the damaged files are gone", func() bool {
-		for _, path := range o.globDataFiles("ledger/0/*", "metadata/*") {
+		for _, path := range o.GlobDataFiles("ledger/0/*", "metadata/*") {
 			if b, err := os.ReadFile(path); err != nil || bytes.Contains(b, garbage) {
 				return false
 			}
 		}
 		return true
 	})
-	mustClose(t, e)
+	MustClose(t, e)
 
-	e = mustOpen(t, o)
-	defer mustClose(t, e)
-	if m := newPeer(t, e).subscribe("billing", topic).next(); m.Sequence != 4 {
+	e = MustOpen(t, o)
+	defer MustClose(t, e)
+	if m := NewPeer(t, e).Subscribe("billing", topic).Next(); m.Sequence != 4 {
 		t.Errorf("the group resumes at message %d, want 4", m.Sequence)
 	}
 }
 
 func TestEngine_KeepsItsShardsWhenTheLayoutIsMissing(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards = 2
-	e := mustOpen(t, o)
-	topic := newPeer(t, e).declare("orders", 1).TopicID // in the second shard
+	e := MustOpen(t, o)
+	topic := NewPeer(t, e).Declare("orders", 1).TopicID // in the second shard
 	publishTo(t, e, topic, 0, 1)
-	mustClose(t, e)
-	removeAll(t, filepath.Join(o.DataDir, layoutFileName))
-	if _, err := openLayout(o.DataDir, 3, 1); err == nil || !strings.Contains(err.Error(), "2 shards, not 3") {
+	MustClose(t, e)
+	RemoveAll(t, filepath.Join(o.DataDir, LayoutFile))
+	if _, err := OpenLayout(o.DataDir, 3, 1); err == nil || !strings.Contains(err.Error(), "2 shards, not 3") {
 		t.Fatalf("with another number of shards: %v", err)
 	}
 	o.Shards = 0
-	e = mustOpen(t, o)
-	defer mustClose(t, e)
+	e = MustOpen(t, o)
+	defer MustClose(t, e)
 	publishTo(t, e, topic, 0, 2)
 }

@@ -77,8 +77,8 @@ func (e *Engine) SampleWaits(ctx context.Context) (waits.Sample, error) {
 // reopened.
 func (e *Engine) shardStats(i int) ShardStats {
 	st := e.shards[i].Stats()
-	if i < len(e.earlierScrubStats) {
-		now, earlier := &st.Scrub, &e.earlierScrubStats[i]
+	if m := e.opts.member; m != nil && i < len(m.EarlierScrubStats) {
+		now, earlier := &st.Scrub, &m.EarlierScrubStats[i]
 		now.Bytes, now.Damaged, now.Failed = now.Bytes+earlier.Bytes, now.Damaged+earlier.Damaged, now.Failed+earlier.Failed
 	}
 	return st

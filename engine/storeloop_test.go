@@ -10,10 +10,10 @@ import (
 // A sweep that frees no journal space also ends urgent writeback, while publishers are still waiting.
 func TestStoreLoop_IsNotifiedOfAFullJournalAfterEachSweep(t *testing.T) {
 	t.Parallel()
-	at := &simClock{}
+	at := &SimClock{}
 	w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
-	defer mustClose(t, w.e)
-	l := shard.Hooks(w.e.shards[0])
+	defer MustClose(t, w.e)
+	l := shard.Hooks(w.e.Control().Shards[0])
 	for i := range 5 { // there is nothing to free but at first
 		l.ReportJournalFull()
 		if !w.runUntil(time.Second, l.WritebackIsUrgent) {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -32,9 +33,9 @@ type ClockStatus struct {
 // ClockStatus returns the state of a standalone broker's time. Any goroutine may call it.
 func (e *Engine) ClockStatus() ClockStatus {
 	if e.timekeeper == nil {
-		return ClockStatus{} // in a cluster, Node.ClockStatus has the status
+		return ClockStatus{} // in a cluster, cluster.Node.ClockStatus has the status
 	}
-	return e.timekeeper.clockStatus()
+	return e.timekeeper.Status()
 }
 
 // WallClock returns the broker's time.
@@ -47,12 +48,12 @@ func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
 	if e.timekeeper == nil {
 		return 0, ErrClusterTime
 	}
-	return e.timekeeper.acceptHostClock(dryRun)
+	return e.timekeeper.AcceptHostClock(dryRun)
 }
 
-// timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
+// Timekeeper maintains the broker's time for the life of a process. It periodically updates the clock, logs changes of
 // its status, and saves it. In a simulated engine it has no goroutine, and its owner calls tickIfDue instead.
-type timekeeper struct {
+type Timekeeper struct {
 	clock                  *wallclock.Clock
 	log                    *slog.Logger
 	store                  timeStore
@@ -93,8 +94,8 @@ func clockSource(c Clock) wallclock.Source {
 	return func() (monotonic, wall time.Duration) { return now(), time.Duration(c.WallMs()) * time.Millisecond }
 }
 
-func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *timekeeper {
-	k := &timekeeper{log: log, futureTimestampScanner: futureTimestampScanner{log: log}, simulated: o.Stepped,
+func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *Timekeeper {
+	k := &Timekeeper{log: log, futureTimestampScanner: futureTimestampScanner{log: log}, simulated: o.Stepped,
 		earlyTickRequests: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if o.Clock != nil {
@@ -126,13 +127,39 @@ func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *tim
 	return k
 }
 
-// start starts the goroutine that updates and saves the time. The callback engine returns the open engine, or nil.
-func (k *timekeeper) start(engine func() *Engine) {
+// NewNodeTimekeeper returns the timekeeper of a cluster's node, which outlives the node's engines.
+func NewNodeTimekeeper(o *Options, log *slog.Logger, hasPeers bool) *Timekeeper {
+	k := newTimekeeper(o, log, wallclock.New)
+	k.hasPeers = hasPeers
+	return k
+}
+
+// Clock returns the broker's time.
+func (k *Timekeeper) Clock() *wallclock.Clock { return k.clock }
+
+// LastTick returns the status that the clock had at its last update. The caller must not change it.
+func (k *Timekeeper) LastTick() *wallclock.Status { return k.latestClockStatus.Load() }
+
+// OnNodeTurn is called in every turn of a node's control loop. In a simulation it also updates the clock. e may be nil.
+func (k *Timekeeper) OnNodeTurn(now time.Duration, e *Engine, hasLeader bool) {
+	k.hasLeader.Store(hasLeader)
+	if !k.LastTick().Confirmed && (k.clock.IsConfirmed() || (hasLeader && k.clock.MarkInUse())) {
+		// The time has just been confirmed or put to use, so messages may soon be stamped with it. Save it early: after
+		// a crash, the node can detect a jump of its clock only by comparing with the saved time.
+		k.tickSoon()
+	}
+	if k.simulated {
+		k.tickIfDue(now, e)
+	}
+}
+
+// Start starts the goroutine that updates and saves the time. The callback current returns the open engine, or nil.
+func (k *Timekeeper) Start(current func() *Engine) {
 	if k.simulated {
 		return
 	}
 	began := time.Now()
-	k.tick(0, engine())
+	k.tick(0, current())
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel, k.done = cancel, make(chan struct{})
 	go func() {
@@ -141,7 +168,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 		defer ticker.Stop()
 		for ctx.Err() == nil {
 			now := time.Since(began)
-			k.saveIfDue(now, k.tick(now, engine()))
+			k.saveIfDue(now, k.tick(now, current()))
 			select {
 			case <-ticker.C:
 			case <-k.earlyTickRequests:
@@ -155,7 +182,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 }
 
 // saveIfDue saves the broker's time every saveTimeEvery, and whenever the clock's status has changed.
-func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
+func (k *Timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	changed := st.Stepped != k.lastSavedClockStatus.Stepped ||
 		st.Confirmed != k.lastSavedClockStatus.Confirmed ||
 		st.InUse != k.lastSavedClockStatus.InUse ||
@@ -169,13 +196,13 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 // hasTimeWorthSaving reports whether the broker's time may be saved. A cluster node may save it once two nodes have
 // confirmed it, or once a leader uses it unconfirmed. Before that, the node knows only its host's clock, which may be
 // ahead. If such a time were saved, the next start would reject the correct time as too early.
-func (k *timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
+func (k *Timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
 	return !k.hasPeers || st.Confirmed || (k.hasLeader.Load() && !measuring)
 }
 
-// stop stores the time once more, and waits for that unless ctx ends first.
-func (k *timekeeper) stop(ctx context.Context) {
+// Stop stores the time once more, and waits for that unless ctx ends first.
+func (k *Timekeeper) Stop(ctx context.Context) {
 	if k.cancel == nil {
 		return
 	}
@@ -186,7 +213,8 @@ func (k *timekeeper) stop(ctx context.Context) {
 	}
 }
 
-func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
+// AcceptHostClock implements Engine.AcceptClock. It returns ErrClusterTime if the broker has peers.
+func (k *Timekeeper) AcceptHostClock(dryRun bool) (time.Duration, error) {
 	if k.hasPeers {
 		return 0, ErrClusterTime
 	}
@@ -196,7 +224,7 @@ func (k *timekeeper) acceptHostClock(dryRun bool) (time.Duration, error) {
 }
 
 // tickSoon brings the next tick forward. Any goroutine may call it, except in a simulation.
-func (k *timekeeper) tickSoon() {
+func (k *Timekeeper) tickSoon() {
 	if k.simulated {
 		k.nextTickAt = 0
 		return
@@ -208,7 +236,7 @@ func (k *timekeeper) tickSoon() {
 }
 
 // tickIfDue updates the clock if wallclock.Interval has passed since the last update. Only simulations use it.
-func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
+func (k *Timekeeper) tickIfDue(now time.Duration, e *Engine) {
 	if now >= k.nextTickAt {
 		k.nextTickAt = now + wallclock.Interval
 		k.saveIfDue(now, k.tick(now, e))
@@ -216,7 +244,7 @@ func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 }
 
 // tick updates the clock and logs what has changed. e may be nil.
-func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
+func (k *Timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	st := k.clock.Tick()
 	was := k.latestClockStatus.Swap(&st)
 	k.logChanges(was, &st)
@@ -241,7 +269,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 
 func skewChanged(a, b wallclock.Status) bool { return (a.Skew - b.Skew).Abs() > wallclock.Tolerance }
 
-func (k *timekeeper) logChanges(was, st *wallclock.Status) {
+func (k *Timekeeper) logChanges(was, st *wallclock.Status) {
 	switch {
 	case st.Skewed() && (!was.Skewed() || skewChanged(*was, *st)):
 		attrs := []any{logevent.ClockSkewed.Attr(), "host_ahead_by", st.Skew.Round(time.Millisecond)}
@@ -260,8 +288,12 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 	}
 }
 
-func (k *timekeeper) clockStatus() ClockStatus {
+// Status returns the state of the broker's time. Any goroutine may call it.
+func (k *Timekeeper) Status() ClockStatus {
 	st := ClockStatus{Status: *k.latestClockStatus.Load()}
 	st.Future, st.FuturePartitions = k.futureTimestampScanner.affectedTopics()
 	return st
 }
+
+// ErrClusterTime is the error of AcceptClock on a node that has peers.
+var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")

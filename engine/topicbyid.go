@@ -12,11 +12,3 @@ func (e *Engine) topicName(id uint16) string {
 	}
 	return ""
 }
-
-// TopicByID is Engine.TopicByID for a cluster node, whatever its role.
-func (n *Node) TopicByID(id uint16) (*coord.Topic, bool) {
-	if e := n.engine.Load(); e != nil {
-		return e.TopicByID(id)
-	}
-	return nil, false
-}

@@ -8,28 +8,28 @@ import (
 
 func TestTrims_ATrimThatOutlivesItsPlanHidesNothing(t *testing.T) {
 	t.Parallel()
-	o := testOptions(t.TempDir())
+	o := SmallOptions(t.TempDir())
 	o.Shards, o.RetentionEvery = 1, 30*time.Millisecond
-	x := trimmedTopic{t, mustOpen(t, o)}
-	x.configure(compactLater)
-	x.publish(0, trimmedKeys)
-	mustClose(t, x.e)
+	x := TrimmedTopic{T: t, Engine: MustOpen(t, o)}
+	x.Configure(CompactLater)
+	x.Publish(0, TrimmedKeys)
+	MustClose(t, x.Engine)
 	before := filepath.Join(t.TempDir(), "data")
-	copyTree(t, o.DataDir, before)
-	x.e = mustOpen(t, o)
-	x.configure(compactNow)
-	x.awaitCompacted(trimmedKeys)
-	x.configure(`{"compact":false}`)
-	mustClose(t, x.e)
+	CopyTree(t, o.DataDir, before)
+	x.Engine = MustOpen(t, o)
+	x.Configure(CompactNow)
+	x.AwaitCompacted(TrimmedKeys)
+	x.Configure(`{"compact":false}`)
+	MustClose(t, x.Engine)
 
 	// Only the metadata has reached its files.
-	removeAll(t, filepath.Join(before, journalDirName), filepath.Join(before, "metadata"))
-	copyTree(t, filepath.Join(o.DataDir, "metadata"), filepath.Join(before, "metadata"))
+	RemoveAll(t, filepath.Join(before, JournalDirName), filepath.Join(before, "metadata"))
+	CopyTree(t, filepath.Join(o.DataDir, "metadata"), filepath.Join(before, "metadata"))
 	o.DataDir = before
 	for life := range 2 {
-		x.e = mustOpen(t, o)
-		x.wantKeys(trimmedKeys + life)
-		x.publish(trimmedKeys, trimmedKeys+1)
-		mustClose(t, x.e)
+		x.Engine = MustOpen(t, o)
+		x.WantKeys(TrimmedKeys + life)
+		x.Publish(TrimmedKeys, TrimmedKeys+1)
+		MustClose(t, x.Engine)
 	}
 }

@@ -47,34 +47,10 @@ func (e *Engine) View() View {
 	}
 }
 
-// View is Engine.View for a cluster node, whatever its role.
-func (n *Node) View() View {
-	st, id := n.Status(), n.Handshake()
-	v := View{Engine: n.servingEngine.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
-	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.clusterTimekeeper.clock
-	if v.Engine != nil {
-		v.Registry = v.Engine.coord.Registry()
-		// After a pause the status is stale, and only the clock says whether the lease has outlasted it.
-		leased := int64(n.now()) < n.leaderLeaseEnd.Load() || (n.cluster.Alone() && !st.Frozen)
-		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
-	} else if e := n.engine.Load(); e != nil {
-		v.Registry = e.coord.Registry()
-		if n.followerReadState.inSync.Load() && !st.Frozen {
-			v.Follower = e
-		}
-	}
-	for _, node := range n.cluster.Nodes {
-		if n.nameOf(node) == st.ReferralName && (node != n.opts.Self || v.Writable) {
-			v.Leader = int(node) - 1
-		}
-	}
-	return v
-}
-
 // PartitionBytes returns the size of a partition's files. Messages that are only in the journal so far do not count.
 func (e *Engine) PartitionBytes(topic, partition uint16) (n int64, err error) {
 	journal := e.shardIndex(topic, partition)
-	files, err := os.ReadDir(wal.StreamDir(e.shardDir(journal), journal, wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}))
+	files, err := os.ReadDir(wal.StreamDir(e.opts.ShardDir(journal), journal, wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}

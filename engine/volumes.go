@@ -32,7 +32,7 @@ func (e *Engine) withShardDirChecker(f func(shardDirChecker) error) error {
 	if err != nil {
 		return err
 	}
-	c := e.opts.cluster
+	c := e.opts.member
 	return errors.Join(f(shardDirChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
 }
 
@@ -140,8 +140,11 @@ func (f deviceFS) Create(path string) error {
 	return errors.Join(err, f.runDiskOp(ring.Op{Kind: ring.Close, FD: op.FD}))
 }
 
+// stampPoolBytes is the memory for writing a stamp file.
+const stampPoolBytes = 1 << 20
+
 func (f deviceFS) writeStampContent(fd int) error {
-	pool := ring.NewPoolFrom(f.heap, stateFilePoolBytes)
+	pool := ring.NewPoolFrom(f.heap, stampPoolBytes)
 	defer pool.Retire()
 	slab := pool.Get(ring.BlockSize)
 	if slab == nil {

@@ -310,7 +310,7 @@ func (s *session) Shut(protocol.ErrorCode, protocol.Op, string) {
 }
 
 var _ coord.Client = (*session)(nil)
-var _ intake = engine.NodeIngress(nil)
+var _ intake = (*engine.NodeIngress)(nil)
 
 // leaderOf returns the node that an error names as the leader, 0 if none.
 func leaderOf(err error) replica.NodeID {

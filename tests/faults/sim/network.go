@@ -251,7 +251,7 @@ func onWire(b []byte) peerwire.Payload {
 	return bytesOnWire(bytes.Clone(b))
 }
 
-// Message implements engine.Peers.
+// Message implements port.Peers.
 func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 	return l.n.send(l.h.id, to, controlConn, func(h *host) {
 		c := *m
@@ -293,7 +293,7 @@ func (l link) isFull(to replica.NodeID, log int) bool {
 	return true
 }
 
-// Append implements engine.Peers.
+// Append implements port.Peers.
 func (l link) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	frame, b := *a, onWire(payload)
 	l.h.fileOrder.sent(a, payload)
@@ -304,20 +304,20 @@ func (l link) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owne
 	return ok
 }
 
-// Flushed implements engine.Peers.
+// Flushed implements port.Peers.
 func (l link) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	c := *f
 	l.n.w.flushed(l.h, &c)
 	return l.sendForLog(to, f.Log, func(h *host) { h.node.Flushed(l.h.id, &c) })
 }
 
-// Reject implements engine.Peers.
+// Reject implements port.Peers.
 func (l link) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	c := *r
 	return l.sendForLog(to, r.Log, func(h *host) { h.node.Reject(l.h.id, &c) })
 }
 
-// Bulk implements engine.Peers.
+// Bulk implements port.Peers.
 func (l link) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool {
 	b := onWire(payload)
 	ok := l.n.send(l.h.id, to, bulkConn, func(h *host) { h.node.Bulk(l.h.id, f, b) })

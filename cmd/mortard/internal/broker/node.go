@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/native"
@@ -21,8 +22,8 @@ import (
 )
 
 var (
-	_ engine.ScatterSender = (*peer.Transport)(nil)
-	_ peer.LogLinkHandler  = (*inbound)(nil)
+	_ port.ScatterSender  = (*peer.Transport)(nil)
+	_ peer.LogLinkHandler = (*inbound)(nil)
 )
 
 // maxBulkQueueBytes is enough to keep a catch-up at its full rate.

@@ -71,7 +71,7 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 			cluster.leader(first)
 			cluster.eventually("the old leader is sidelined", old.Sidelined)
 			_, err := newNodePeer(t, old).publish(numbered(topic.TopicID, 11, 100))
-			if code(err) != protocol.CodeStaleLeaderEpoch {
+			if ErrorCode(err) != protocol.CodeStaleLeaderEpoch {
 				t.Errorf("the old leader responds with %v", err)
 			}
 			cluster.eventually("the next leader commits", func() bool {
@@ -101,7 +101,7 @@ func TestNode_ABusyLoopIsNotStalled(t *testing.T) {
 	for name, post := range map[string]func(func()){
 		"node control loop": n.runOnLoop,
 		"shard 0":           n.shard(0).RunAfterResponsesFlushed,
-		"coordinator":       func(f func()) { n.Engine().coord.Beginnings(func([]coord.Beginning) { f() }) },
+		"coordinator":       func(f func()) { n.Engine().Control().Coordinator.Beginnings(func([]coord.Beginning) { f() }) },
 	} {
 		loops := slices.DeleteFunc(n.Loops(), func(l loopwatch.Loop) bool { return l.Name != name })
 		if len(loops) != 1 {

@@ -73,15 +73,15 @@ func TestReplication_PublishesWaitForAFollower(t *testing.T) {
 	limit(1)
 	p := newNodePeer(t, leader)
 	m := protocol.Pub{TopicID: topic.TopicID, ProducerID: 1, ProducerSeq: 1, Value: make([]byte, 64<<10)}
-	req := p.c.request()
-	p.in.Publish(p.c, req, &m)
-	flush(p.in)
+	req := p.Client.NextRequest()
+	p.in.Publish(p.Client, req, &m)
+	Flush(p.in)
 	c.commit(protocol.Pub{TopicID: c.declare("others", 1).TopicID, Value: []byte("light")})
-	p.c.mu.Lock()
-	early := p.c.answers[req]
-	p.c.mu.Unlock()
+	p.Client.Mu.Lock()
+	early := p.Client.Answers[req]
+	p.Client.Mu.Unlock()
 	limit(0)
-	_, err := p.result(req)
+	_, err := p.Result(req)
 	if early != nil && err == nil {
 		t.Error("the publish did not wait")
 	}
@@ -103,23 +103,23 @@ func TestReplication_LightWritesPassAThrottledBacklog(t *testing.T) {
 		bulk, quiet, id := newNodePeer(t, leader), newNodePeer(t, leader), fmt.Sprint("reminder-", attempt)
 		var last uint64
 		for range 20 {
-			last = bulk.c.request()
-			bulk.in.Publish(bulk.c, last, &protocol.Pub{TopicID: bulkTopic, Value: make([]byte, 64<<10)})
+			last = bulk.Client.NextRequest()
+			bulk.in.Publish(bulk.Client, last, &protocol.Pub{TopicID: bulkTopic, Value: make([]byte, 64<<10)})
 		}
-		flush(bulk.in)
-		once := protocol.PubOnce{TopicID: uint32(quietTopic), Messages: []protocol.OnceMessage{onceMessage(id, 100, 3_600_000)}}
+		Flush(bulk.in)
+		once := protocol.PubOnce{TopicID: uint32(quietTopic), Messages: []protocol.OnceMessage{OnceMessage(id, 100, 3_600_000)}}
 		cancel := protocol.Cancel{TopicID: uint32(quietTopic), ID: []byte(id)}
 		for _, frame := range [][]byte{once.AppendFrame(nil), cancel.AppendFrame(nil)} {
-			req := quiet.c.request()
-			quiet.in.Request(quiet.c, req, protocol.Op(frame[4]), payloadOf(frame))
-			flush(quiet.in)
-			if _, err := quiet.c.answer(t, req); err != nil {
+			req := quiet.Client.NextRequest()
+			quiet.in.Request(quiet.Client, req, protocol.Op(frame[4]), PayloadOf(frame))
+			Flush(quiet.in)
+			if _, err := quiet.Client.Answer(t, req); err != nil {
 				return err
 			}
 		}
-		bulk.c.mu.Lock()
-		defer bulk.c.mu.Unlock()
-		if bulk.c.answers[last] != nil {
+		bulk.Client.Mu.Lock()
+		defer bulk.Client.Mu.Unlock()
+		if bulk.Client.Answers[last] != nil {
 			return errors.New("the backlog did not wait")
 		}
 		return nil

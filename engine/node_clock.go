@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"errors"
 	"log/slog"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// ClockPeers is the optional interface of a Peers that can also send clock reports; *peer.Transport implements it.
+// ClockPeers is the optional interface of a port.Peers that can send clock reports; *peer.Transport implements it.
 // Without it, the node exchanges no clock reports, and keeps time as if it could not reach its peers.
 type ClockPeers interface {
 	// Clock sends a clock report, in order with the replica.Messages to the same node. Any goroutine may call it.
@@ -22,7 +21,8 @@ type ClockPeers interface {
 // clusterTimekeeper is the timekeeper of a cluster node. It also exchanges clock reports with the peers, by which the
 // nodes agree on the time and measure their round-trip times.
 type clusterTimekeeper struct {
-	*timekeeper
+	*Timekeeper
+	log               *slog.Logger
 	cluster           *port.Cluster
 	clockReportSender ClockPeers // nil if the transport cannot send clock reports
 	// maxRoundTrip is the longest acceptable round-trip time to a peer, which is one heartbeat interval. With a longer
@@ -36,45 +36,32 @@ type clusterTimekeeper struct {
 
 func newClusterTimekeeper(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTimekeeper {
 	peers, _ := o.Peers.(ClockPeers)
-	k := newTimekeeper(&o.Engine, log, wallclock.New)
-	k.hasPeers = !cluster.Alone()
 	return &clusterTimekeeper{
-		timekeeper: k, cluster: cluster, clockReportSender: peers, loggedRoundTripByPeer: map[uint16]time.Duration{},
-		maxRoundTrip: o.heartbeat(),
+		Timekeeper: NewNodeTimekeeper(&o.Engine, log, !cluster.Alone()), log: log, cluster: cluster,
+		clockReportSender: peers, loggedRoundTripByPeer: map[uint16]time.Duration{}, maxRoundTrip: o.heartbeat(),
 	}
 }
 
 // ClockStatus returns the state of the node's time. Any goroutine may call it.
 func (n *Node) ClockStatus() ClockStatus {
-	st := n.clusterTimekeeper.clockStatus()
+	st := n.clusterTimekeeper.Status()
 	st.MaxRoundTrip = n.clusterTimekeeper.maxRoundTrip
 	return st
 }
 
 // WallClock returns the broker's time.
-func (n *Node) WallClock() *wallclock.Clock { return n.clusterTimekeeper.clock }
-
-// ErrClusterTime is the error of AcceptClock on a node that has peers.
-var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")
+func (n *Node) WallClock() *wallclock.Clock { return n.clusterTimekeeper.Clock() }
 
 // AcceptClock makes a single-node cluster adopt its host's clock at once; see Engine.AcceptClock. A node with peers
 // returns ErrClusterTime.
 func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) {
-	return n.clusterTimekeeper.acceptHostClock(dryRun)
+	return n.clusterTimekeeper.AcceptHostClock(dryRun)
 }
 
 // onTurn sends the clock reports that are due. In a simulation it also updates the clock. It runs in every turn of the
 // control loop. e may be nil.
 func (t *clusterTimekeeper) onTurn(now time.Duration, e *Engine, hasLeader bool) {
-	t.hasLeader.Store(hasLeader)
-	if !t.latestClockStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
-		// The time has just been confirmed or put to use, so messages may soon be stamped with it. Save it early: after
-		// a crash, the node can detect a jump of its clock only by comparing with the saved time.
-		t.tickSoon()
-	}
-	if t.simulated {
-		t.tickIfDue(now, e)
-	}
+	t.OnNodeTurn(now, e, hasLeader)
 	if now < t.nextReportAt {
 		return
 	}
@@ -90,20 +77,20 @@ func (t *clusterTimekeeper) onTurn(now time.Duration, e *Engine, hasLeader bool)
 // sendClockReport sends this node's clock readings to one peer. Any goroutine may call it.
 func (t *clusterTimekeeper) sendClockReport(to replica.NodeID) {
 	if t.clockReportSender != nil {
-		t.clockReportSender.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
+		t.clockReportSender.Clock(to, peerwire.Clock(t.Clock().Report(uint16(to))))
 	}
 }
 
 // receiveClockReport passes a peer's clock report to the clock, and sends one back if the peer needs it at once. Any
 // goroutine may call it.
 func (t *clusterTimekeeper) receiveClockReport(from replica.NodeID, c peerwire.Clock) {
-	if t.clock.Receive(uint16(from), wallclock.Report(c)) {
+	if t.Clock().Receive(uint16(from), wallclock.Report(c)) {
 		t.sendClockReport(from)
 	}
 }
 
 func (t *clusterTimekeeper) logLongRoundTrips() {
-	for _, p := range t.latestClockStatus.Load().Peers {
+	for _, p := range t.LastTick().Peers {
 		switch {
 		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTripByPeer[p.ID]*5/4: // log again if it rises
 			t.loggedRoundTripByPeer[p.ID] = p.RoundTrip

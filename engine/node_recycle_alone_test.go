@@ -14,12 +14,12 @@ func TestAlone_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) { o.Lease, o.Engine.Shards, o.Engine.TopicIDs = steadyLease, 2, 2 })
 	id := c.leader()
 	c.waitStanding(id, replica.Voter)
-	connect := func() *peer {
+	connect := func() *Peer {
 		leader := c.nodes[c.leader()]
 		c.eventually("the leader is writable", func() bool { return leader.View().Writable })
-		return newPeer(t, leader.Engine())
+		return NewPeer(t, leader.Engine())
 	}
-	connect().fillNew("old", 5)
+	connect().FillNew("old", 5)
 	for node := range c.dirs {
 		c.stop(node)
 	}
@@ -27,13 +27,13 @@ func TestAlone_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 		o.Nodes, o.Rank, o.Engine.Shards, o.Engine.TopicIDs = o.Nodes[id-1:id], 0, 2, 2
 	}
 	shard, saved := filepath.Join(c.dirs[id], "shard-1"), filepath.Join(t.TempDir(), "shard-1")
-	copyTree(t, shard, saved)
+	CopyTree(t, shard, saved)
 
 	c.start(id)
 	p := connect()
-	p.fillNew("other", 1)
-	p.remove("old")
-	if topic := p.fillNew("new", 1); topic != 1 {
+	p.FillNew("other", 1)
+	p.RemoveTopic("old")
+	if topic := p.FillNew("new", 1); topic != 1 {
 		t.Fatalf("the new topic has id %d", topic)
 	}
 	c.stop(id)
@@ -42,27 +42,27 @@ func TestAlone_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 		c.start(id)
 		defer c.stop(id)
 		p := connect()
-		req := p.send(protocol.Pub{TopicID: 1, Value: []byte("new")})
-		flush(p.in)
-		if res, err := p.result(req); err != nil || res.Sequence != messages+1 {
+		req := p.Send(protocol.Pub{TopicID: 1, Value: []byte("new")})
+		Flush(p.Ingress)
+		if res, err := p.Result(req); err != nil || res.Sequence != messages+1 {
 			t.Fatalf("publish after %d messages: %+v, %v", messages, res, err)
 		}
-		r := p.subscribe(fmt.Sprint("g", messages), 1)
+		r := p.Subscribe(fmt.Sprint("g", messages), 1)
 		for seq := uint64(1); seq <= messages+1; seq++ {
-			if m := r.next(); m.Sequence != seq || string(m.Value) != "new" {
+			if m := r.Next(); m.Sequence != seq || string(m.Value) != "new" {
 				t.Fatalf("the new topic has %q at %d", m.Value, m.Sequence)
 			}
 		}
 	}
 
 	// A journal that has lost its table of incarnations keeps the new topic's messages.
-	removeAll(t, filepath.Join(shard, "journal", "1", "dedup.mmdd"))
+	RemoveAll(t, filepath.Join(shard, "journal", "1", "dedup.mmdd"))
 	checkTopic(1)
 
 	// A journal that ends before the deletion gives up the old topic's.
-	removeAll(t, shard)
-	copyTree(t, saved, shard)
-	removeStamps(t, c.dirs[id]) // an operator accepts the mixture
+	RemoveAll(t, shard)
+	CopyTree(t, saved, shard)
+	RemoveStamps(t, c.dirs[id]) // an operator accepts the mixture
 	checkTopic(0)
 	checkTopic(1)
 }

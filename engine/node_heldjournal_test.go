@@ -161,7 +161,7 @@ func newHeldTrio(t *testing.T, shards int, tune ...func(*Options)) *heldTrio {
 	c.trio = newTrio(t, func(o *NodeOptions) {
 		withSeparateLanes(o)
 		o.Lease, o.Engine.Clock, o.Engine.OpenDevice = steadyLease, c.clock, c.holds[o.Self].openDevice
-		o.Engine.Shards, o.Engine.MemoryBytes, o.Engine.TailBytes = shards, minMemoryBytes, minTailBytes
+		o.Engine.Shards, o.Engine.MemoryBytes, o.Engine.TailBytes = shards, MinMemoryBytes, MinTailBytes
 		for _, f := range tune {
 			f(&o.Engine)
 		}
@@ -172,7 +172,7 @@ func newHeldTrio(t *testing.T, shards int, tune ...func(*Options)) *heldTrio {
 		c.leaderID = c.leader()
 		c.engine = c.nodes[c.leaderID].Engine()
 		return c.engine != nil && c.engine.View().Writable && c.nodes[c.leaderID].Status().Quorum == replica.Healthy &&
-			c.engine.coord.Registry().FeatureLevel() == c.engine.opts.maxFeatureLevel()
+			c.engine.Control().Coordinator.Registry().FeatureLevel() == c.engine.Control().Options.HighestFeatureLevel()
 	})
 	c.clock.setBraked(true)
 	return c

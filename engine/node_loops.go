@@ -1,31 +1,10 @@
 package engine
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 )
-
-// Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
-func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }
-
-// loopStackTraces returns the stack traces of the loops that are still running. Stacks are found by a function name,
-// Loop.Frame. Loops of one kind share that name, so each name is looked up only once.
-func loopStackTraces(loops []loopwatch.Loop) string {
-	var all []string
-	seen := map[string]bool{}
-	for _, l := range loops {
-		if seen[l.Frame] {
-			continue
-		}
-		seen[l.Frame] = true
-		if stacks := l.Stacks(); stacks != "" {
-			all = append(all, stacks)
-		}
-	}
-	return strings.Join(all, " | ")
-}
 
 // Loops lists the control loop and the loops of the current engine. Any goroutine may call it.
 func (n *Node) Loops() []loopwatch.Loop {
@@ -46,4 +25,21 @@ func (n *Node) SetLoopStalled(stalled bool) { n.fitness.setUnfitReason(reasonSta
 // Any goroutine may call it.
 func (n *Node) Sidelined() bool {
 	return n.fitness.unfitReasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaderLeaseEnd.Load()
+}
+
+// loopStackTraces returns the stack traces of the loops that are still running. Stacks are found by a function name,
+// Loop.Frame. Loops of one kind share that name, so each name is looked up only once.
+func loopStackTraces(loops []loopwatch.Loop) string {
+	var all []string
+	seen := map[string]bool{}
+	for _, l := range loops {
+		if seen[l.Frame] {
+			continue
+		}
+		seen[l.Frame] = true
+		if stacks := l.Stacks(); stacks != "" {
+			all = append(all, stacks)
+		}
+	}
+	return strings.Join(all, " | ")
 }

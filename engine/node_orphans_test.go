@@ -24,28 +24,28 @@ func TestAlone_AnUnknownTopicKeepsItsIDAndItsMessages(t *testing.T) {
 		c.stop(node)
 	}
 	c.tune = func(o *NodeOptions) { o.Nodes, o.Rank, o.Engine.Shards = o.Nodes[id-1:id], 0, 2 }
-	start := func() trimmedTopic {
+	start := func() TrimmedTopic {
 		c.start(id)
-		return trimmedTopic{t, c.nodes[c.leader()].Engine()}
+		return TrimmedTopic{T: t, Engine: c.nodes[c.leader()].Engine()}
 	}
 	saved := t.TempDir()
 	must(os.CopyFS(saved, os.DirFS(c.dirs[id])))
 	x := start()
-	x.configure(`{}`)
-	x.publish(0, 10)
+	x.Configure(`{}`)
+	x.Publish(0, 10)
 	c.stop(id)
 	for _, dir := range []string{"journal", "ledger", "metadata"} { // shard 0 goes back to before the topic
 		must(os.RemoveAll(filepath.Join(c.dirs[id], dir)))
 		must(os.Rename(filepath.Join(saved, dir), filepath.Join(c.dirs[id], dir)))
 	}
-	removeStamps(t, c.dirs[id]) // an operator accepts the mixture
+	RemoveStamps(t, c.dirs[id]) // an operator accepts the mixture
 	for range 2 {
 		x = start()
-		p := newPeer(t, x.e)
-		if fresh, old := p.declare("new", 1), p.declare("recovered-1", 1); fresh.TopicID != 2 || old.TopicID != 1 {
+		p := NewPeer(t, x.Engine)
+		if fresh, old := p.Declare("new", 1), p.Declare("recovered-1", 1); fresh.TopicID != 2 || old.TopicID != 1 {
 			t.Fatalf("the new topic is %+v, and the recovered one %+v", fresh, old)
 		}
-		x.wantKeys(10)
+		x.WantKeys(10)
 		c.stop(id)
 	}
 }
