@@ -213,7 +213,7 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 UNIT = $$(go list ./... | grep -v /tests/)
 # `make test` runs the packages that an acknowledged message depends on. The slowest come first, so that they run while
 # the others compile.
-CORE := ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/ledger ./engine/delivery \
+CORE := ./engine/cluster ./engine ./wal/... ./client ./engine/cluster/replica ./engine/delivery/ledger ./engine/delivery \
 	./engine/delivery/jobs ./engine/delivery/timerstore ./engine/shard ./engine/shard/producer ./ring \
 	./protocol ./internal/batch
 # These check the style and the layering of all sources.

@@ -1,6 +1,6 @@
 //go:build interop
 
-package engine
+package engine_test
 
 import (
 	"slices"

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -9,13 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestAbortedRanges_EveryReaderUsesPagesInMemoryAndOnDisk(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) { o.TinyTimers = true })
+	b := newTxnBroker(t, func(o *engine.Options) { o.TinyTimers = true })
 	want := b.Alternate(30, strings.Repeat("x", 4<<10))
 	b.AwaitPages()
 	for _, place := range []string{"memory", "disk"} {
@@ -23,13 +25,13 @@ func TestAbortedRanges_EveryReaderUsesPagesInMemoryAndOnDisk(t *testing.T) {
 		if n := b.CountUncommitted(); n != 3*len(want) {
 			t.Errorf("%s: an uncommitted read has %d records, want %d", place, n, 3*len(want))
 		}
-		peer, query := NewPeer(t, b.Engine), protocol.Query{TopicID: uint32(b.Topic), From: 1, Term: []byte("k")}
+		peer, query := enginetest.NewPeer(t, b.Engine), protocol.Query{TopicID: uint32(b.Topic), From: 1, Term: []byte("k")}
 		peer.DecodeAnswer(peer.Post(query.AppendFrame(nil)), new(protocol.QueryResult))
 		found := string(peer.Client.Pushed)
 		if n, bad := strings.Count(found, "committed"), strings.Count(found, "aborted"); n != len(want) || bad > 0 {
 			t.Errorf("%s: a search finds %d committed and %d aborted messages", place, n, bad)
 		}
-		r := NewPeer(t, b.Engine).Subscribe(place, b.Topic)
+		r := enginetest.NewPeer(t, b.Engine).Subscribe(place, b.Topic)
 		for _, value := range want {
 			if m := r.Next(); string(m.Value) != value {
 				t.Fatalf("%s: a group gets %.20q at %d, want %.20q", place, m.Value, m.Sequence, value)
@@ -40,13 +42,13 @@ func TestAbortedRanges_EveryReaderUsesPagesInMemoryAndOnDisk(t *testing.T) {
 }
 
 func TestAbortedRanges_RowsOfLevel3MoveToPagesAndAreCompacted(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) {
+	b := newTxnBroker(t, func(o *engine.Options) {
 		o.TinyTimers, o.RetentionEvery, o.MaxFeatureLevel = true, 20*time.Millisecond, 3
 	})
 	want := b.Alternate(20, "")
 	b.Restart(func() { b.Options.MaxFeatureLevel = 0 })
 	b.WantVisible(0, strings.Join(want, " "), 60) // no page has taken a sequence
-	if _, err := NewPeer(t, b.Engine).DeclareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
+	if _, err := enginetest.NewPeer(t, b.Engine).DeclareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
 		t.Fatal(err)
 	}
 	b.AwaitPages()
@@ -60,7 +62,7 @@ func TestAbortedRanges_RowsOfLevel3MoveToPagesAndAreCompacted(t *testing.T) {
 }
 
 func TestAbortedRanges_PagesDoNotCountAsPublished(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) { o.TinyTimers = true })
+	b := newTxnBroker(t, func(o *engine.Options) { o.TinyTimers = true })
 	want := uint64(3 * len(b.Alternate(5, "")))
 	b.AwaitPages()
 	s, err := b.Engine.Stats(t.Context(), coord.Everything)
@@ -73,11 +75,11 @@ func TestAbortedRanges_PagesDoNotCountAsPublished(t *testing.T) {
 }
 
 func TestAbortedRanges_PagesStayHiddenWithoutTheLedger(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) { o.TinyTimers, o.Shards = true, 1 })
+	b := newTxnBroker(t, func(o *engine.Options) { o.TinyTimers, o.Shards = true, 1 })
 	want := 3 * len(b.Alternate(30, strings.Repeat("x", 64<<10)))
 	b.AwaitPages()
 	b.Restart(func() {
-		RemoveAll(t, filepath.Join(b.Options.DataDir, "journal"), filepath.Join(b.Options.DataDir, "ledger"))
+		enginetest.RemoveAll(t, filepath.Join(b.Options.DataDir, "journal"), filepath.Join(b.Options.DataDir, "ledger"))
 	})
 	for pass := range 2 { // what the first has verified may be sent from its file
 		if got := b.CountUncommitted(); got != want {
@@ -98,14 +100,16 @@ func liveHeap() int {
 // two ranges can merge, and one transaction stays open throughout. It returns the live heap after each round.
 func abortMany(t *testing.T, rounds, each int) (heap []int) {
 	const partitions, commitEvery = 256, 8
-	b := &TxnBroker{T: t, Options: SmallOptions(t.TempDir())}
+	b := &enginetest.TxnBroker{T: t, Options: enginetest.SmallOptions(t.TempDir())}
 	b.Options.Shards = 1
-	b.Engine = MustOpen(t, b.Options)
-	t.Cleanup(func() { MustClose(t, b.Engine) })
-	on := func(topic uint16) *TxnBroker { return &TxnBroker{T: t, Engine: b.Engine, Topic: topic} }
+	b.Engine = enginetest.MustOpen(t, b.Options)
+	t.Cleanup(func() { enginetest.MustClose(t, b.Engine) })
+	on := func(topic uint16) *enginetest.TxnBroker {
+		return &enginetest.TxnBroker{T: t, Engine: b.Engine, Topic: topic}
+	}
 	topics := make([]uint16, partitions/2)
 	for i := range topics {
-		topics[i] = NewPeer(t, b.Engine).Declare(fmt.Sprint("t", i), 2).TopicID
+		topics[i] = enginetest.NewPeer(t, b.Engine).Declare(fmt.Sprint("t", i), 2).TopicID
 	}
 	await.True(t, "the feature level is set", func() bool { return b.Engine.View().Writable })
 	long := on(topics[0]).Producer("long", 24*time.Hour)
@@ -137,7 +141,7 @@ func abortMany(t *testing.T, rounds, each int) (heap []int) {
 	}
 	long.Must(long.End(false))
 	b.Restart(nil)
-	b.Topic = NewPeer(t, b.Engine).Declare("other", 1).TopicID
+	b.Topic = enginetest.NewPeer(t, b.Engine).Declare("other", 1).TopicID
 	other := b.Producer("other", time.Hour)
 	other.Send(0, "ok")
 	other.Must(other.End(true))

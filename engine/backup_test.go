@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -18,7 +20,7 @@ import (
 
 // backupPeer is a backup.Source. Like a client, it repeats a request that the engine refuses for now.
 type backupPeer struct {
-	*Peer
+	*enginetest.Peer
 	// before, if set, runs before each request.
 	before func(protocol.Backup)
 }
@@ -29,7 +31,7 @@ func (p backupPeer) Backup(_ context.Context, m protocol.Backup) ([]byte, error)
 	}
 	for {
 		req := p.Client.NextRequest()
-		p.Ingress.Request(p.Client, req, protocol.OpBackup, PayloadOf(m.AppendFrame(nil)))
+		p.Ingress.Request(p.Client, req, protocol.OpBackup, enginetest.PayloadOf(m.AppendFrame(nil)))
 		if result, err := p.Client.Answer(p.T, req); !errors.Is(err, protocol.CodeBackpressure) {
 			return result, err
 		}
@@ -46,10 +48,10 @@ func takeBackup(t *testing.T, dir string, source backupPeer, o backup.Options) *
 }
 
 // backupEngine returns an engine whose topic "t" has several segments.
-func backupEngine(t *testing.T) (e *Engine, p *Peer, topic uint16) {
-	e = MustOpen(t, SmallOptions(t.TempDir()))
-	t.Cleanup(func() { MustClose(t, e) })
-	p = NewPeer(t, e)
+func backupEngine(t *testing.T) (e *engine.Engine, p *enginetest.Peer, topic uint16) {
+	e = enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	t.Cleanup(func() { enginetest.MustClose(t, e) })
+	p = enginetest.NewPeer(t, e)
 	topic = p.Declare("t", 1).TopicID
 	if _, err := p.PublishN(topic, 0, 2500); err != nil {
 		t.Fatal(err)
@@ -57,15 +59,15 @@ func backupEngine(t *testing.T) (e *Engine, p *Peer, topic uint16) {
 	return e, p, topic
 }
 
-func waitingTrims(e *Engine) int { return shard.Hooks(e.Control().Shards[0]).HeldTrimCount() }
+func waitingTrims(e *engine.Engine) int { return shard.Hooks(e.Control().Shards[0]).HeldTrimCount() }
 
 func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	_, p, topic := backupEngine(t)
 	if _, err := p.PublishBatch(testBatch(topic, 1, 10)); err != nil {
 		t.Fatal(err)
 	}
-	large := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, MaxBackupResponseBytes+1), Flags: uint16(protocol.DurabilityMemory)})
-	Flush(p.Ingress)
+	large := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, engine.MaxBackupResponseBytes+1), Flags: uint16(protocol.DurabilityMemory)})
+	enginetest.Flush(p.Ingress)
 	if _, err := p.Result(large); err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +88,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 		_, err := wal.DecodeRecord(record, &last)
 		return err
 	})
-	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != MaxBackupResponseBytes+1 {
+	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != engine.MaxBackupResponseBytes+1 {
 		t.Errorf("%d messages, the last one with sequence %d and %d bytes: %v", b.Messages(), last.Sequence, len(last.Value), err)
 	}
 }
@@ -136,24 +138,24 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 
 func TestBackup_DeletionHeldUntilARestartIsFinishedByRecovery(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	p.PublishN(p.Declare("t", 1).TopicID, 0, 10)
 	if _, err := (backupPeer{Peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin}); err != nil {
 		t.Fatal(err)
 	}
 	p.RemoveTopic("t")
-	MustClose(t, e)
-	defer MustClose(t, MustOpen(t, o))
+	enginetest.MustClose(t, e)
+	defer enginetest.MustClose(t, enginetest.MustOpen(t, o))
 	waitForTopicDirs(t, o)
 }
 
 func TestBackup_RespondsWithFewerRecordsWhenItsTimeRunsOut(t *testing.T) {
 	e, p, topic := backupEngine(t)
 	for range 4 {
-		published := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, BackupReadBytes/2)})
-		Flush(p.Ingress)
+		published := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, engine.BackupReadBytes/2)})
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(published); err != nil {
 			t.Fatal(err)
 		}
@@ -207,11 +209,11 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 
 func TestFence_RefusesWritesAcrossRestartsUntilItIsLifted(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.MetadataSnapshotRecords = 1
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	if _, err := p.PublishN(topic, 0, 1); err != nil {
 		t.Fatal(err)
@@ -232,9 +234,9 @@ func TestFence_RefusesWritesAcrossRestartsUntilItIsLifted(t *testing.T) {
 		wantFenced("PUB", err)
 		_, err = e.Declare(t.Context(), &protocol.Declare{Topic: []byte("new")})
 		wantFenced("DECLARE", err)
-		MustClose(t, e)
-		e = MustOpen(t, o)
-		p = NewPeer(t, e)
+		enginetest.MustClose(t, e)
+		e = enginetest.MustOpen(t, o)
+		p = enginetest.NewPeer(t, e)
 	}
 	if result := takeBackup(t, dir, backupPeer{Peer: p}, backup.Options{}); !result.Final || result.Messages() != 1 {
 		t.Errorf("a backup of the fenced broker has %d messages; final: %v", result.Messages(), result.Final)

@@ -1,10 +1,12 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -12,8 +14,8 @@ import (
 
 // busyClient records, for each response, whether a round was being written at that time.
 type busyClient struct {
-	*Client
-	e    *Engine
+	*enginetest.Client
+	e    *engine.Engine
 	busy map[uint64]bool
 }
 
@@ -46,14 +48,14 @@ func TestShard_SubmitsALargeRoundBeforeResponding(t *testing.T) {
 		{"small", 1 << 10, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			at := &SimClock{Elapsed: time.Second}
+			at := &enginetest.SimClock{Elapsed: time.Second}
 			w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
 			topic := w.topic("t", 1)
 			c := busyClient{w.c, w.e, map[uint64]bool{}}
 			publish := func(size int) uint64 {
 				req := w.c.NextRequest()
 				w.in.Publish(c, req, &protocol.Pub{TopicID: topic, Value: bytes.Repeat([]byte{1}, size)})
-				Flush(w.in)
+				enginetest.Flush(w.in)
 				return req
 			}
 			first := publish(2 * wal.DefaultInlineRoundBytes)

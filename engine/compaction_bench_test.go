@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -30,10 +32,10 @@ func BenchmarkCompactionScaling(b *testing.B) {
 // compactionCPU returns the process's CPU time for compacting so many keys, and then for one update.
 func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 	const batchMessages = 1000
-	o := DefaultOptions(b.TempDir())
-	o.Logger, o.RetentionEvery = SmallOptions("").Logger, 3*time.Second
-	e := MustOpen(b, o)
-	defer MustClose(b, e)
+	o := engine.DefaultOptions(b.TempDir())
+	o.Logger, o.RetentionEvery = enginetest.SmallOptions("").Logger, 3*time.Second
+	e := enginetest.MustOpen(b, o)
+	defer enginetest.MustClose(b, e)
 	k, value := openKeyed(b, e, "t"), make([]byte, 100)
 	publish := func(from, n int) {
 		var messages batch.Builder
@@ -47,7 +49,7 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 	}
 	cpu := func() time.Duration {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		await.True(b, "writeback ends", func() bool { return ShardOf(e, k.id, 0).Stats().PendingBytes == 0 })
+		await.True(b, "writeback ends", func() bool { return enginetest.ShardOf(e, k.id, 0).Stats().PendingBytes == 0 })
 		var usage unix.Rusage
 		if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
 			b.Fatal(err)
@@ -58,7 +60,7 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 		runtime.GC()
 		before, deadline := cpu(), time.Now().Add(10*time.Minute)
 		for start(); ; time.Sleep(250 * time.Millisecond) {
-			switch s := CompactionStats(b, e, k.name); {
+			switch s := enginetest.CompactionStats(b, e, k.name); {
 			case s.Survivors == uint64(keys) && s.Discarded == discarded:
 				return cpu() - before
 			case time.Now().After(deadline):
@@ -70,5 +72,5 @@ func compactionCPU(b *testing.B, keys int) (all, update time.Duration) {
 		publish(from, batchMessages)
 	}
 	time.Sleep(o.RetentionEvery) // a pass leaves the newest messages alone
-	return measure(0, func() { k.set(CompactEagerly) }), measure(1, func() { publish(keys/2, 1) })
+	return measure(0, func() { k.set(enginetest.CompactEagerly) }), measure(1, func() { publish(keys/2, 1) })
 }

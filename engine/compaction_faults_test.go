@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -18,19 +20,19 @@ import (
 
 // keyedTopic is a topic of one partition whose values begin with its name.
 type keyedTopic struct {
-	*Peer
+	*enginetest.Peer
 	name string
 	id   uint16
 }
 
-func openKeyed(t testing.TB, e *Engine, name string) keyedTopic {
-	p := NewPeer(t, e)
+func openKeyed(t testing.TB, e *engine.Engine, name string) keyedTopic {
+	p := enginetest.NewPeer(t, e)
 	return keyedTopic{p, name, p.Declare(name, 1).TopicID}
 }
 
 func (k keyedTopic) set(settings string) keyedTopic {
 	await.Until(k.T, "the settings are accepted", func() error {
-		_, err := k.Client.Answer(k.T, k.Post(SettingsFrame(k.name, settings)))
+		_, err := k.Client.Answer(k.T, k.Post(enginetest.SettingsFrame(k.name, settings)))
 		return err
 	})
 	return k
@@ -39,9 +41,9 @@ func (k keyedTopic) set(settings string) keyedTopic {
 func (k keyedTopic) fill(messages, keys int) keyedTopic {
 	var last uint64
 	for i := range messages {
-		last = k.Send(protocol.Pub{TopicID: k.id, Key: fmt.Append(nil, i%keys), Value: NamedValue(k.name, i%keys)})
+		last = k.Send(protocol.Pub{TopicID: k.id, Key: fmt.Append(nil, i%keys), Value: enginetest.NamedValue(k.name, i%keys)})
 	}
-	Flush(k.Ingress)
+	enginetest.Flush(k.Ingress)
 	if _, err := k.Result(last); err != nil {
 		k.T.Fatal(err)
 	}
@@ -51,7 +53,7 @@ func (k keyedTopic) fill(messages, keys int) keyedTopic {
 func (k keyedTopic) awaitSurvivors(n int) {
 	k.T.Helper()
 	await.Until(k.T, k.name+" is compacted", func() error {
-		if s := CompactionStats(k.T, k.Engine, k.name); s.Survivors != uint64(n) || s.UncompactedBytes > 0 {
+		if s := enginetest.CompactionStats(k.T, k.Engine, k.name); s.Survivors != uint64(n) || s.UncompactedBytes > 0 {
 			return fmt.Errorf("%+v", s)
 		}
 		return nil
@@ -60,24 +62,24 @@ func (k keyedTopic) awaitSurvivors(n int) {
 
 type readSignal chan struct{}
 
-func (s readSignal) ReadDone(*Read) { close(s) }
+func (s readSignal) ReadDone(*engine.Read) { close(s) }
 
 // readKeyed returns an error unless a topic consists of the values of so many keys, in order.
-func readKeyed(e *Engine, name string, keys int) error {
+func readKeyed(e *engine.Engine, name string, keys int) error {
 	topic, _ := e.Control().Coordinator.Registry().ByName(name)
 	in, n := e.NewIngress(), 0
 	for from, last := uint64(1), uint64(1); from <= last; {
 		done := make(readSignal)
-		r := &Read{Topic: topic, From: from, MaxBytes: 1 << 20, Sink: done}
+		r := &engine.Read{Topic: topic, From: from, MaxBytes: 1 << 20, Sink: done}
 		in.Read(r)
-		Flush(in)
+		enginetest.Flush(in)
 		if <-done; r.Code != 0 {
 			return r.Code
 		}
 		var m batch.Scanner
 		m.Reset(bytes.Clone(r.Records))
 		for r.Release(); m.Next(); n++ {
-			if !bytes.Equal(m.Value, NamedValue(name, n)) {
+			if !bytes.Equal(m.Value, enginetest.NamedValue(name, n)) {
 				return fmt.Errorf("sequence %d has the value %.20q", m.Sequence, m.Value)
 			}
 		}
@@ -93,7 +95,7 @@ func flipValue(file, value []byte) []byte {
 	return bytes.ReplaceAll(file, value, append([]byte{^value[0]}, value[1:]...))
 }
 
-func awaitQuarantineEnd(t *testing.T, e *Engine, dir string) {
+func awaitQuarantineEnd(t *testing.T, e *engine.Engine, dir string) {
 	t.Helper()
 	await.Until(t, "the quarantine ends", func() error {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
@@ -120,18 +122,18 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 			clear(file[at-1-2*wal.RecordSize(0, 0) : at])
 			return file
 		}},
-		"a truncated file": {topics: "bca", edit: CutAtValue},
+		"a truncated file": {topics: "bca", edit: enginetest.CutAtValue},
 		"a missing file":   {topics: "a", edit: func(_, _ []byte) []byte { return nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := SmallOptions(t.TempDir())
+			o := enginetest.SmallOptions(t.TempDir())
 			o.Shards, o.RetentionEvery = 1, 30*time.Millisecond
-			e := MustOpen(t, o)
-			defer func() { MustClose(t, e) }()
+			e := enginetest.MustOpen(t, o)
+			defer func() { enginetest.MustClose(t, e) }()
 			var intact []string
 			add := func(name string) {
-				openKeyed(t, e, name).fill(2*keys, keys).set(CompactEagerly).awaitSurvivors(keys)
+				openKeyed(t, e, name).fill(2*keys, keys).set(enginetest.CompactEagerly).awaitSurvivors(keys)
 				if name != "a" {
 					intact = append(intact, name)
 				}
@@ -147,35 +149,35 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 			for _, name := range c.topics {
 				add(string(name))
 			}
-			dir := HiddenDir(e, port.CompactedTopic)
-			MustClose(t, e)
-			if !EditSegments(t, dir, NamedValue("a", 0), c.edit) {
+			dir := enginetest.HiddenDir(e, port.CompactedTopic)
+			enginetest.MustClose(t, e)
+			if !enginetest.EditSegments(t, dir, enginetest.NamedValue("a", 0), c.edit) {
 				t.Fatal("no segment has the parcel")
 			}
 			if indexes, _ := filepath.Glob(filepath.Join(dir, "*.mqi")); c.noIndex {
-				RemoveAll(t, indexes[0])
+				enginetest.RemoveAll(t, indexes[0])
 			}
 
 			for _, next := range []string{"d", "e"} {
-				e = MustOpen(t, o)
+				e = enginetest.MustOpen(t, o)
 				readIntact()
 				await.True(t, "the topic is named before anyone reads it", func() bool {
 					s := e.CompactionStalls()
 					return len(s) == 1 && s[0].Topic == "a" && strings.Contains(s[0].Reason, "damaged")
 				})
-				if err := readKeyed(e, "a", keys); ErrorCode(err) != protocol.CodeInternal {
+				if err := readKeyed(e, "a", keys); enginetest.ErrorCode(err) != protocol.CodeInternal {
 					t.Fatalf("the damaged topic: %v", err)
 				}
 				add(next)
-				MustClose(t, e)
+				enginetest.MustClose(t, e)
 			}
 
-			e = MustOpen(t, o)
-			NewPeer(t, e).RemoveTopic("a")
+			e = enginetest.MustOpen(t, o)
+			enginetest.NewPeer(t, e).RemoveTopic("a")
 			awaitQuarantineEnd(t, e, dir)
 			add("f")
-			MustClose(t, e)
-			e = MustOpen(t, o)
+			enginetest.MustClose(t, e)
+			e = enginetest.MustOpen(t, o)
 			readIntact()
 			if e.CheckNoQuarantine() != nil {
 				t.Errorf("after a restart: %v", e.CheckNoQuarantine())
@@ -186,20 +188,20 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 
 func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.SegmentMaxBytes, o.RetentionEvery = 1, 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
 	for _, name := range []string{"a", "b"} {
 		storeDelayed(t, e, name)
 	}
-	dir := HiddenDir(e, port.TimerTopic)
-	MustClose(t, e)
-	if !EditSegments(t, dir, []byte("delayed for a"), flipValue) {
+	dir := enginetest.HiddenDir(e, port.TimerTopic)
+	enginetest.MustClose(t, e)
+	if !enginetest.EditSegments(t, dir, []byte("delayed for a"), flipValue) {
 		t.Fatal("no segment has the parcel")
 	}
 	setTrueTime(t, &o, 31*24*time.Hour)
-	e = MustOpen(t, o)
+	e = enginetest.MustOpen(t, o)
 	receive := func(group string) {
 		b := openKeyed(t, e, "b")
 		for r := b.Subscribe(group, b.id); string(r.Next().Value) != "delayed for b"; {
@@ -207,7 +209,7 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 	}
 	receive("before")
 	await.True(t, "the damage is reported", func() bool { return e.CheckNoQuarantine() != nil })
-	NewPeer(t, e).RemoveTopic("a")
+	enginetest.NewPeer(t, e).RemoveTopic("a")
 	awaitQuarantineEnd(t, e, dir)
 	receive("after")
 }
@@ -215,12 +217,12 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	const keys, messages = 10, 2000
-	f, o := &Faults{}, SmallOptions(t.TempDir())
+	f, o := &enginetest.Faults{}, enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.OpenDevice, o.RetentionEvery = 1, f.DeviceOpener(t), 30*time.Millisecond
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	k := openKeyed(t, e, "t").set(CompactEagerly)
-	r := NewPeer(t, e).Subscribe("forgotten", k.id)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	k := openKeyed(t, e, "t").set(enginetest.CompactEagerly)
+	r := enginetest.NewPeer(t, e).Subscribe("forgotten", k.id)
 	k.fill(messages, keys)
 	var m protocol.Msg
 	for range messages {
@@ -230,7 +232,7 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 	f.Free.Store(1)
 	await.True(t, "the disk is full", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return e.Control().Shards.MinFreeDiskBytes() < -DefaultSpaceReserveBytes/2
+		return e.Control().Shards.MinFreeDiskBytes() < -engine.DefaultSpaceReserveBytes/2
 	})
 	ack := protocol.Ack{
 		SubscriptionID: m.SubscriptionID, TopicID: k.id, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
@@ -240,7 +242,7 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	await.True(t, "a pass that does not fit is refused", func() bool {
-		s := CompactionStats(t, e, "t")
+		s := enginetest.CompactionStats(t, e, "t")
 		return s.Survivors == 0 && strings.Contains(s.Stall.Reason, "nearly full")
 	})
 
@@ -248,12 +250,12 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 	k.awaitSurvivors(keys)
 	await.True(t, "the space is freed", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return SegmentBytes(t, o) < 100<<10
+		return enginetest.SegmentBytes(t, o) < 100<<10
 	})
 	if err := readKeyed(e, "t", keys); err != nil {
 		t.Error(err)
 	}
-	if _, err := k.PublishN(k.id, 0, 1); ErrorCode(err) != protocol.CodeStorageHighWatermark {
+	if _, err := k.PublishN(k.id, 0, 1); enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 		t.Errorf("a publish into the reserve: %v", err)
 	}
 }

@@ -1,10 +1,11 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -13,14 +14,14 @@ import (
 func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	t.Parallel()
 	const keys, size = 500, 2000
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	await.True(t, "the topic is compacted", func() bool {
-		_, err := p.Client.Answer(t, p.Post(SettingsFrame("t", `{"compact":true}`)))
+		_, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"compact":true}`)))
 		return err == nil
 	})
 	update := func(rounds, keys int) {
@@ -29,7 +30,7 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 			for key := range keys {
 				last = p.Send(protocol.Pub{TopicID: topic, Key: fmt.Append(nil, key), Value: make([]byte, size)})
 			}
-			Flush(p.Ingress)
+			enginetest.Flush(p.Ingress)
 			if _, err := p.Result(last); err != nil {
 				t.Fatal(err)
 			}
@@ -39,7 +40,7 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 		t.Helper()
 		await.True(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
 			shard.Hooks(e.Control().Shards[0]).RequestSweep()
-			return SegmentBytes(t, o) <= most
+			return enginetest.SegmentBytes(t, o) <= most
 		})
 	}
 	update(20, keys)

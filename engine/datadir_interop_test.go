@@ -1,6 +1,6 @@
 //go:build interop
 
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
@@ -70,14 +71,14 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 		t.Run(c.fs+" "+c.history, func(t *testing.T) {
 			const messages = 300
 			mount := mountImage(t, c.fs)
-			o := SmallOptions(filepath.Join(mount, "data"))
-			e := MustOpen(t, o)
-			topic := NewPeer(t, e).Declare("t", 1).TopicID
-			if _, err := NewPeer(t, e).PublishN(topic, 0, messages); err != nil {
+			o := enginetest.SmallOptions(filepath.Join(mount, "data"))
+			e := enginetest.MustOpen(t, o)
+			topic := enginetest.NewPeer(t, e).Declare("t", 1).TopicID
+			if _, err := enginetest.NewPeer(t, e).PublishN(topic, 0, messages); err != nil {
 				t.Fatal(err)
 			}
 			if backup := filepath.Join(mount, "backup"); c.history != "new" {
-				MustClose(t, e)
+				enginetest.MustClose(t, e)
 				if c.history == "restored" { // the copy lacks the no-copy-on-write flag
 					runTool(t, "cp", "-a", "--sparse=never", "--reflink=never", o.DataDir, backup)
 					o.DataDir = backup
@@ -88,13 +89,13 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 					}
 					runTool(t, "cp", "-a", "--reflink=auto", o.DataDir, backup)
 				}
-				e = MustOpen(t, o)
+				e = enginetest.MustOpen(t, o)
 			}
-			defer MustClose(t, e)
+			defer enginetest.MustClose(t, e)
 
 			free := fillDisk(t, mount)
-			p := NewPeer(t, e)
-			r := NewPeer(t, e).Subscribe("g", topic)
+			p := enginetest.NewPeer(t, e)
+			r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 			for i := 1; i <= messages; i++ {
 				m := r.Next()
 				wantValue(t, &m, i)
@@ -104,7 +105,7 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 			}
 			await.True(t, "publishes are refused", func() bool {
 				_, err := p.PublishN(topic, messages, 1)
-				return err != nil && ErrorCode(err) == protocol.CodeStorageHighWatermark
+				return err != nil && enginetest.ErrorCode(err) == protocol.CodeStorageHighWatermark
 			})
 			free()
 			await.True(t, "publishing resumes", func() bool {
@@ -117,8 +118,8 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 
 func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 	mount := mountImage(t, "xfs")
-	o := SmallOptions(filepath.Join(mount, "data"))
-	MustClose(t, MustOpen(t, o))
+	o := enginetest.SmallOptions(filepath.Join(mount, "data"))
+	enginetest.MustClose(t, enginetest.MustOpen(t, o))
 	runTool(t, "cp", "-a", "--reflink=always", o.DataDir, filepath.Join(mount, "backup"))
 	start := func() string {
 		var log strings.Builder
@@ -134,5 +135,5 @@ func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 		return strings.Contains(start(), string(logevent.CopyOnWriteRemoved))
 	})
 	await.True(t, "a later start has nothing to do", func() bool { return start() == "" })
-	MustClose(t, MustOpen(t, o))
+	enginetest.MustClose(t, enginetest.MustOpen(t, o))
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"context"
@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -20,11 +22,11 @@ import (
 type steppedBroker struct {
 	t             testing.TB
 	dir           string // of the one file that is not on the simulated disk
-	time          *SimClock
+	time          *enginetest.SimClock
 	disk          *simdisk.Disk
-	e             *Engine
-	in            *Ingress
-	c             *Client
+	e             *engine.Engine
+	in            *engine.Ingress
+	c             *enginetest.Client
 	sub           protocol.SubResult
 	msgs          []protocol.Msg
 	nextHeartbeat time.Duration
@@ -47,19 +49,19 @@ func (d simDevice) Reason() string    { return "" }
 func (d simDevice) Close() error      { return nil }
 
 // openStepped starts a stepped broker on a simulated disk.
-func openStepped(t testing.TB, dir string, at *SimClock, disk *simdisk.Disk) *steppedBroker {
+func openStepped(t testing.TB, dir string, at *enginetest.SimClock, disk *simdisk.Disk) *steppedBroker {
 	t.Helper()
-	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: NewClient()}
-	o := SmallOptions(dir)
+	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: enginetest.NewClient()}
+	o := enginetest.SmallOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes, o.Shards = 512<<10, 4, 64<<10, 2
 	o.Clock, o.Stepped, o.Seed, o.Latency = at, true, 1, stat.NewLatency(0)
-	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
-	w.e = MustOpen(t, o)
+	o.OpenDevice = func() (engine.Device, error) { return simDevice{disk.NewQueue()}, nil }
+	w.e = enginetest.MustOpen(t, o)
 	w.in = w.e.NewIngress()
 	return w
 }
 
-func newSimDisk(seed uint64, at *SimClock) *simdisk.Disk {
+func newSimDisk(seed uint64, at *enginetest.SimClock) *simdisk.Disk {
 	return simdisk.New(simdisk.Options{Seed: seed, Now: at.Now, Latency: func(op *ring.Op, rng *rand.Rand) time.Duration {
 		return time.Duration(10+rng.IntN(100)) * time.Microsecond
 	}})
@@ -129,7 +131,7 @@ func (w *steppedBroker) drainPushed() {
 				})
 			}
 		case protocol.OpNotice:
-			m, confirm := Confirmation(w.t, frame)
+			m, confirm := enginetest.Confirmation(w.t, frame)
 			w.sub.AssignmentEpoch = max(w.sub.AssignmentEpoch, m.AssignmentEpoch)
 			w.request(protocol.OpControlAck, confirm)
 		default:
@@ -140,8 +142,8 @@ func (w *steppedBroker) drainPushed() {
 
 func (w *steppedBroker) request(op protocol.Op, frame []byte) uint64 {
 	req := w.c.NextRequest()
-	w.in.Request(w.c, req, op, PayloadOf(frame))
-	Flush(w.in)
+	w.in.Request(w.c, req, op, enginetest.PayloadOf(frame))
+	enginetest.Flush(w.in)
 	return req
 }
 
@@ -184,7 +186,7 @@ func (w *steppedBroker) join(group string, topic uint16) {
 func (w *steppedBroker) joinWith(sub protocol.Sub) {
 	w.t.Helper()
 	sub.Partition = protocol.AnyPartition
-	w.c, w.msgs, w.sub = NewClient(), nil, protocol.SubResult{}
+	w.c, w.msgs, w.sub = enginetest.NewClient(), nil, protocol.SubResult{}
 	b, err := w.call(protocol.OpSub, sub.AppendFrame(nil))
 	if err == nil {
 		err = w.sub.Decode(b)
@@ -280,12 +282,12 @@ func TestEngine_PowerCutsLeaveExactlyOneDeadLetter(t *testing.T) {
 }
 
 func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
-	at, dir := &SimClock{}, t.TempDir()
+	at, dir := &enginetest.SimClock{}, t.TempDir()
 	disk := newSimDisk(seed, at)
 	w := openStepped(t, dir, at, disk)
 	topic := w.topic("orders", 1)
 	w.in.Publish(w.c, w.c.NextRequest(), &protocol.Pub{TopicID: topic, Value: []byte(poisonMessage)})
-	Flush(w.in)
+	enginetest.Flush(w.in)
 	w.join("g", topic)
 	if !w.runUntil(10*time.Second, func() bool { return len(w.msgs) > 0 }) {
 		t.Fatal("the message never came")

@@ -1,22 +1,23 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.JournalFileBytes, o.MemoryBytes = 40<<20, 384<<20
 	o.Shards = 2
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders.eu", 1).TopicID
-	if _, err := p.Lookup("$dlq.billing"); ErrorCode(err) != protocol.CodeUnknownTopic {
+	if _, err := p.Lookup("$dlq.billing"); enginetest.ErrorCode(err) != protocol.CodeUnknownTopic {
 		t.Fatalf("the dead-letter topic before its first use: %v", err)
 	}
 	pubs := []protocol.Pub{
@@ -24,10 +25,10 @@ func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 		{TopicID: topic, Value: nil},
 		{TopicID: topic, Key: bytes.Repeat([]byte("k"), protocol.MaxKeyLen), Value: bytes.Repeat([]byte{7}, protocol.MaxValueLen)},
 	}
-	r := NewPeer(t, e).Subscribe("billing", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("billing", topic)
 	for i := range pubs {
 		req := p.Send(pubs[i])
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
@@ -41,25 +42,25 @@ func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 		t.Fatalf("the dead-letter topic: %+v, %v", letters, err)
 	}
 	req := p.Send(protocol.Pub{TopicID: letters.TopicID, Value: []byte("forged")})
-	Flush(p.Ingress)
-	if _, err := p.Result(req); ErrorCode(err) != protocol.CodeInvalidTopic {
+	enginetest.Flush(p.Ingress)
+	if _, err := p.Result(req); enginetest.ErrorCode(err) != protocol.CodeInvalidTopic {
 		t.Fatalf("publishing to a dead-letter topic: %v, want 0x000B", err)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
 	// The group reads and rejects its own dead letters. They are not dead-lettered again, and stay readable.
 	for _, group := range []string{"billing", "other"} {
-		r := NewPeer(t, e).Subscribe(group, letters.TopicID)
+		r := enginetest.NewPeer(t, e).Subscribe(group, letters.TopicID)
 		for i := range pubs {
 			m := r.WantDeadLetter(&pubs[i], uint64(i+1))
-			if err := r.Reject(&m); ErrorCode(err) != protocol.CodeDLQPathOverflow {
+			if err := r.Reject(&m); enginetest.ErrorCode(err) != protocol.CodeDLQPathOverflow {
 				t.Fatalf("rejecting a dead letter: %v, want 0x0030", err)
 			}
 		}
 	}
-	if _, err := NewPeer(t, e).Lookup("$dlq.other"); ErrorCode(err) != protocol.CodeUnknownTopic {
+	if _, err := enginetest.NewPeer(t, e).Lookup("$dlq.other"); enginetest.ErrorCode(err) != protocol.CodeUnknownTopic {
 		t.Fatalf("a dead letter got a dead letter: %v", err)
 	}
 }
@@ -67,16 +68,16 @@ func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 func TestEngine_FullDiskKeepsMessagesUntilDeadLettered(t *testing.T) {
 	t.Parallel()
 	f, _, e, p, topic := openFaulty(t)
-	defer MustClose(t, e)
+	defer enginetest.MustClose(t, e)
 	acked, err := p.PublishN(topic, 0, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	m := r.Next()
 	f.Free.Store(1 << 20)
 	acked, _ = p.PublishUntilRefused(topic, acked) // until the free space is looked at
-	if err := r.Reject(&m); ErrorCode(err) != protocol.CodeDLQUnavailable {
+	if err := r.Reject(&m); enginetest.ErrorCode(err) != protocol.CodeDLQUnavailable {
 		t.Fatalf("rejecting on a full disk: %v, want 0x0031", err)
 	}
 	for i := 2; i <= acked; i++ {
@@ -90,7 +91,7 @@ func TestEngine_FullDiskKeepsMessagesUntilDeadLettered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watch := NewPeer(t, e).Subscribe("watch", letters.TopicID)
+	watch := enginetest.NewPeer(t, e).Subscribe("watch", letters.TopicID)
 	f.Free.Store(0)
 	var env deadletter.Envelope
 	l := watch.Next() // the writing is tried again by itself

@@ -1,28 +1,30 @@
-package engine
+package engine_test
 
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 func TestEngine_NamesTheFullDevice(t *testing.T) {
 	t.Parallel()
-	o, device := SmallOptions(t.TempDir()), NewSecondDevice(t)
+	o, device := enginetest.SmallOptions(t.TempDir()), enginetest.NewSecondDevice(t)
 	dir := device.Attach(t, &o)
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	NewPeer(t, e).Declare("a", 1)
-	NewPeer(t, e).Declare("b", 1)
-	if h := e.Health(); h != (Health{}) {
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	enginetest.NewPeer(t, e).Declare("a", 1)
+	enginetest.NewPeer(t, e).Declare("b", 1)
+	if h := e.Health(); h != (engine.Health{}) {
 		t.Errorf("with free space, health is %+v", h)
 	}
 	device.SetFull(true)
 	await.True(t, "health names the device", func() bool { return e.Health().FullDevices == dir+" (shard 1)" })
-	WantOnlySecondDeviceFull(t, e, dir)
+	enginetest.WantOnlySecondDeviceFull(t, e, dir)
 	s, err := e.Stats(t.Context(), coord.Everything)
-	MustSucceed(t, err)
+	enginetest.MustSucceed(t, err)
 	if d := s.Devices; len(d) != 2 || d[0].Full() || !d[1].Full() || d[1].Dir != dir {
 		t.Errorf("the devices are %+v", d)
 	}

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"context"
@@ -12,13 +12,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
 // topicDirs returns the directories of topics in all shards, those of deletions under way included.
-func topicDirs(t testing.TB, o Options) (dirs []string) {
+func topicDirs(t testing.TB, o engine.Options) (dirs []string) {
 	t.Helper()
 	for i := range o.Shards {
 		dir := o.DataDir
@@ -37,7 +39,7 @@ func topicDirs(t testing.TB, o Options) (dirs []string) {
 }
 
 // waitForTopicDirs waits until there are no directories but of the topics given.
-func waitForTopicDirs(t testing.TB, o Options, topics ...uint16) {
+func waitForTopicDirs(t testing.TB, o engine.Options, topics ...uint16) {
 	t.Helper()
 	known := map[string]bool{}
 	for _, id := range topics {
@@ -61,16 +63,16 @@ func waitForTopicDirs(t testing.TB, o Options, topics ...uint16) {
 // moved its files. The next start removes them, in every journal, and finds nothing wrong with them.
 func TestEngine_DeletionResumesAfterACrash(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 2
-	var f Faults
+	var f enginetest.Faults
 	o.OpenDevice = f.DeviceOpener(t)
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 4).TopicID
 	for part := range uint16(4) {
 		req := p.Send(protocol.Pub{TopicID: topic, Partition: part, Value: []byte("v")})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
@@ -87,29 +89,29 @@ func TestEngine_DeletionResumesAfterACrash(t *testing.T) {
 	_ = e.Close(ctx) // the stores have failed, as they were meant to
 	f.Set(nil)
 
-	e = MustOpen(t, o)
+	e = enginetest.MustOpen(t, o)
 	if ok, state := e.Healthy(); !ok || state != "serving" {
 		t.Errorf("after the crash: %v, %s", ok, state)
 	}
 	waitForTopicDirs(t, o)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 }
 
 // TestEngine_RefusesPublishesAfterTopicDeletion: they were checked while the topic was there.
 func TestEngine_RefusesPublishesAfterTopicDeletion(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 2
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p, other := NewPeer(t, e), NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p, other := enginetest.NewPeer(t, e), enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 2).TopicID
 	var late []uint64
 	for part := range uint16(2) {
 		late = append(late, p.Send(protocol.Pub{TopicID: topic, Partition: part, ProducerID: 7, ProducerSeq: 1, Value: []byte("late")}))
 	}
 	other.RemoveTopic("t")
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	for _, req := range late {
 		if res, err := p.Result(req); !isCode(err, protocol.CodeUnknownTopic) {
 			t.Errorf("a publish behind the deletion: %+v, %v", res, err)
@@ -127,21 +129,21 @@ func isCode(err error, want protocol.ErrorCode) bool {
 // deletions of topics, whose files are being made, written and moved at that time.
 func TestEngine_StopsWhateverItsStoresAreDoing(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 3
-	o.SegmentMaxBytes = MinSegmentMaxBytes
+	o.SegmentMaxBytes = engine.MinSegmentMaxBytes
 	const rounds = 5
 	for round := range uint64(rounds) {
-		e := MustOpen(t, o)
+		e := enginetest.MustOpen(t, o)
 		if ok, state := e.Healthy(); !ok || state != "serving" {
 			t.Fatalf("start %d: %s", round, state)
 		}
-		keep := NewPeer(t, e).Declare("keep", 5).TopicID
+		keep := enginetest.NewPeer(t, e).Declare("keep", 5).TopicID
 		var wg sync.WaitGroup
 		for worker := range uint64(2) {
 			rng := rand.New(rand.NewPCG(round, worker))
 			wg.Go(func() {
-				p := NewPeer(t, e)
+				p := enginetest.NewPeer(t, e)
 				for i := range 4 + rng.IntN(4) {
 					name := fmt.Sprintf("t-%d-%d-%d", round, worker, i)
 					topic := p.Declare(name, 3).TopicID
@@ -150,7 +152,7 @@ func TestEngine_StopsWhateverItsStoresAreDoing(t *testing.T) {
 						p.Send(protocol.Pub{TopicID: topic, Partition: uint16(rng.IntN(3)), Value: make([]byte, rng.IntN(4000))})
 						last = p.Send(protocol.Pub{TopicID: keep, Partition: uint16(rng.IntN(5)), Value: make([]byte, rng.IntN(4000))})
 					}
-					Flush(p.Ingress)
+					enginetest.Flush(p.Ingress)
 					if rng.IntN(2) == 0 {
 						if _, err := p.Result(last); err != nil {
 							t.Errorf("publish: %v", err)
@@ -161,10 +163,10 @@ func TestEngine_StopsWhateverItsStoresAreDoing(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
-	e := MustOpen(t, o)
-	keep := NewPeer(t, e).Declare("keep", 5).TopicID
+	e := enginetest.MustOpen(t, o)
+	keep := enginetest.NewPeer(t, e).Declare("keep", 5).TopicID
 	waitForTopicDirs(t, o, keep)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 }

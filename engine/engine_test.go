@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"context"
@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestEngine_PublishIsAnsweredAndSurvivesARestart(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders", 3)
 	const each = 500
 	var reqs []uint64
@@ -27,24 +28,24 @@ func TestEngine_PublishIsAnsweredAndSurvivesARestart(t *testing.T) {
 			}))
 		}
 	}
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	for i, req := range reqs {
 		res, err := p.Result(req)
 		if err != nil || res.Sequence != uint64(i/3+1) || res.Durability != protocol.DurabilityQuorum || res.CommitSeq < res.Sequence {
 			t.Fatalf("publish %d: %+v, %v", i, res, err)
 		}
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
-	p = NewPeer(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p = enginetest.NewPeer(t, e)
 	if again := p.Declare("orders", 3); again.TopicID != topic.TopicID || !again.Existed {
 		t.Errorf("the topic after the restart: %+v", again)
 	}
 	dup := p.Send(protocol.Pub{TopicID: topic.TopicID, Partition: 1, ProducerID: 9, ProducerSeq: each})
 	next := p.Send(protocol.Pub{TopicID: topic.TopicID, Partition: 1, ProducerID: 9, ProducerSeq: each + 1})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if res, err := p.Result(dup); err != nil || res.Sequence != each || res.Flags != protocol.ResultFlagDeduplicated {
 		t.Errorf("resend after the restart: %+v, %v", res, err)
 	}
@@ -55,9 +56,9 @@ func TestEngine_PublishIsAnsweredAndSurvivesARestart(t *testing.T) {
 
 func TestEngine_ProducerRules(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 2).TopicID
 	for _, c := range []struct {
 		name string
@@ -74,7 +75,7 @@ func TestEngine_ProducerRules(t *testing.T) {
 		{"next", protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: 2}, 0},
 	} {
 		req := p.Send(c.pub)
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		_, err := p.Result(req)
 		got, _ := protocol.CodeOf(err)
 		if got != c.want {
@@ -85,7 +86,7 @@ func TestEngine_ProducerRules(t *testing.T) {
 		p.Send(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: i})
 	}
 	old := p.Send(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: 2})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if _, err := p.Result(old); err == nil {
 		t.Error("a producer_seq from before the window was not refused")
 	} else if code, _ := protocol.CodeOf(err); code != protocol.CodeSeqExpired {
@@ -97,14 +98,14 @@ func TestEngine_ProducerRules(t *testing.T) {
 // the first message is durable, and must name its sequence.
 func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	for i := uint64(1); i <= 50; i++ {
 		first := p.Send(protocol.Pub{TopicID: topic, ProducerID: 5, ProducerSeq: i})
 		second := p.Send(protocol.Pub{TopicID: topic, ProducerID: 5, ProducerSeq: i})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		b, err := p.Result(second)
 		if err != nil || b.Flags != protocol.ResultFlagDeduplicated || b.CommitSeq < b.Sequence {
 			t.Fatalf("the duplicate: %+v, %v", b, err)
@@ -118,9 +119,9 @@ func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
 
 func TestEngine_RoutesByKeyProducerAndRoundRobin(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	id := p.Declare("t", 4).TopicID
 	route := func(m protocol.Pub) uint16 {
 		m.TopicID, m.Partition = id, protocol.AnyPartition
@@ -149,14 +150,14 @@ func TestEngine_RoutesByKeyProducerAndRoundRobin(t *testing.T) {
 // all sizes, closes and reopens half-way, and checks that sequences go on where they ended.
 func TestEngine_ManyShardsRotateAndRecover(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 2
 	o.JournalMaxFiles = 2
 	rnd := rand.New(rand.NewPCG(1, 2))
 	last := make([]uint64, 5)
 	for start := range 3 {
-		e := MustOpen(t, o)
-		p := NewPeer(t, e)
+		e := enginetest.MustOpen(t, o)
+		p := enginetest.NewPeer(t, e)
 		topic := p.Declare("t", uint16(len(last))).TopicID
 		sent := 0
 		for sent < 20<<20 {
@@ -168,7 +169,7 @@ func TestEngine_ManyShardsRotateAndRecover(t *testing.T) {
 				reqs = append(reqs, p.Send(protocol.Pub{TopicID: topic, Partition: uint16(part), Value: value}))
 				parts = append(parts, uint64(part))
 			}
-			Flush(p.Ingress)
+			enginetest.Flush(p.Ingress)
 			for i, req := range reqs {
 				res, err := p.Result(req)
 				last[parts[i]]++
@@ -177,17 +178,17 @@ func TestEngine_ManyShardsRotateAndRecover(t *testing.T) {
 				}
 			}
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }
 
 func TestEngine_StatsAndHealth(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 2).TopicID
 	req := p.Send(protocol.Pub{TopicID: topic, Key: []byte("key"), Value: []byte("value")})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if _, err := p.Result(req); err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +205,7 @@ func TestEngine_StatsAndHealth(t *testing.T) {
 	if ok, state := e.Healthy(); !ok || state != "serving" {
 		t.Errorf("health: %v %q", ok, state)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	if ok, _ := e.Healthy(); ok {
 		t.Error("a closed engine is healthy")
 	}
@@ -213,12 +214,12 @@ func TestEngine_StatsAndHealth(t *testing.T) {
 // A node of a cluster opens one engine after the other: none may leak its memory.
 func TestEngine_CloseReleasesMemory(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders", 1).TopicID
 	for range 8 {
 		req := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, 500_000)})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
@@ -226,7 +227,7 @@ func TestEngine_CloseReleasesMemory(t *testing.T) {
 	if e.BufferPool(0).Mapped() == 0 {
 		t.Fatal("no memory was used")
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	if n := e.BufferPool(0).Mapped(); n != 0 {
 		t.Errorf("%d bytes are still mapped after the end, %d of them in use", n, e.BufferPool(0).InUse())
 	}

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -16,13 +17,13 @@ import (
 func TestFairness_LightPublishPassesAFullQueue(t *testing.T) {
 	for _, size := range []int{1000, 100 << 10} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			at := &SimClock{}
+			at := &enginetest.SimClock{}
 			latency := func(*ring.Op, *rand.Rand) time.Duration { return 100 * time.Microsecond }
 			w := openStepped(t, t.TempDir(), at, simdisk.New(simdisk.Options{Seed: 1, Now: at.Now, Latency: latency}))
-			defer MustClose(t, w.e)
+			defer enginetest.MustClose(t, w.e)
 			quiet, _, busy := w.topic("quiet", 1), w.topic("other-shard", 1), w.topic("busy", 1)
-			s := ShardOf(w.e, quiet, 0)
-			bulk, light, value := NewPeer(t, w.e), NewPeer(t, w.e), make([]byte, size)
+			s := enginetest.ShardOf(w.e, quiet, 0)
+			bulk, light, value := enginetest.NewPeer(t, w.e), enginetest.NewPeer(t, w.e), make([]byte, size)
 			var accepted []uint64
 			fillQueue := func() {
 				for {
@@ -34,7 +35,7 @@ func TestFairness_LightPublishPassesAFullQueue(t *testing.T) {
 					if _, err := bulk.Result(req); !errors.Is(err, protocol.CodeBackpressure) {
 						t.Fatalf("the busy topic got %v", err)
 					}
-					Flush(bulk.Ingress)
+					enginetest.Flush(bulk.Ingress)
 					return
 				}
 			}
@@ -46,7 +47,7 @@ func TestFairness_LightPublishPassesAFullQueue(t *testing.T) {
 				}
 				before := s.Stats().Rounds
 				req := light.Send(protocol.Pub{TopicID: quiet, Value: value[:1000]})
-				Flush(light.Ingress)
+				enginetest.Flush(light.Ingress)
 				if !w.runUntil(time.Minute, func() bool { return light.Client.Answers[req] != nil }) {
 					t.Fatal("the light publish got no response")
 				}

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
@@ -12,19 +12,21 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
 // openFaulty opens a broker whose disks f can fail, with a topic of one partition.
-func openFaulty(t testing.TB) (f *Faults, o Options, e *Engine, p *Peer, topic uint16) {
+func openFaulty(t testing.TB) (f *enginetest.Faults, o engine.Options, e *engine.Engine, p *enginetest.Peer, topic uint16) {
 	t.Helper()
-	f = &Faults{}
-	o = SmallOptions(t.TempDir())
+	f = &enginetest.Faults{}
+	o = enginetest.SmallOptions(t.TempDir())
 	o.OpenDevice = f.DeviceOpener(t)
-	e = MustOpen(t, o)
-	p = NewPeer(t, e)
+	e = enginetest.MustOpen(t, o)
+	p = enginetest.NewPeer(t, e)
 	return f, o, e, p, p.Declare("t", 1).TopicID
 }
 
@@ -36,7 +38,7 @@ func wantValue(t testing.TB, m *protocol.Msg, seq int) {
 }
 
 // closeFailed closes an engine whose disk failed; the error is expected.
-func closeFailed(t testing.TB, e *Engine) {
+func closeFailed(t testing.TB, e *engine.Engine) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
@@ -48,11 +50,11 @@ func closeFailed(t testing.TB, e *Engine) {
 }
 
 // checkAll reads everything back after a restart: what was acknowledged is there, in order, with its bytes.
-func checkAll(t testing.TB, o Options, name string, acked int) {
+func checkAll(t testing.TB, o engine.Options, name string, acked int) {
 	t.Helper()
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	r := p.Subscribe("check", p.Declare(name, 1).TopicID)
 	for i := 1; i <= acked; i++ {
 		m := r.Next()
@@ -75,11 +77,11 @@ func TestEngine_FailedJournalWriteStopsAcknowledging(t *testing.T) {
 		return nil
 	})
 	n, err := p.PublishN(topic, acked, 200)
-	if ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+	if enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Fatalf("after a failed write: %v, want 0x6002", err)
 	}
 	// The disk works again, but what the page cache and the device hold is not known: nothing may be acknowledged.
-	if _, err := p.PublishN(topic, acked+n, 1); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+	if _, err := p.PublishN(topic, acked+n, 1); enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("a later publish: %v, want 0x6002", err)
 	}
 	if ok, state := e.Healthy(); ok {
@@ -105,23 +107,23 @@ func TestEngine_AFailedWriteThatIsOnTheDiskKeepsItsProducersWindow(t *testing.T)
 	p.PublishOne(topic, 7, 1)
 	f.Set(func(op *ring.Op) error {
 		if isRound(op) {
-			return ErrAfterSuccess{Err: unix.EIO}
+			return enginetest.ErrAfterSuccess{Err: unix.EIO}
 		}
 		return nil
 	})
 	m := protocol.Pub{TopicID: topic, ProducerID: 7, ProducerSeq: 2, Value: []byte("v")}
 	req := p.Send(m)
-	Flush(p.Ingress)
-	if _, err := p.Result(req); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+	enginetest.Flush(p.Ingress)
+	if _, err := p.Result(req); enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("a failed write: %v, want 0x6002", err)
 	}
 	closeFailed(t, e)
 	f.Set(nil)
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
-	p = NewPeer(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p = enginetest.NewPeer(t, e)
 	req = p.Send(m)
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if res, err := p.Result(req); err != nil || res.Sequence != 2 || res.Flags != protocol.ResultFlagDeduplicated {
 		t.Errorf("sent again: %+v, %v; want sequence 2 as a duplicate", res, err)
 	}
@@ -144,13 +146,13 @@ func TestEngine_ClosesAfterAFailedWriteWithMoreBehindIt(t *testing.T) {
 		for range 100 { // more than is written inline
 			reqs = append(reqs, p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, 1000)}))
 		}
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		<-submitted // what comes now is gathered
 	}
 	f.Held.Store(false)
 	closeFailed(t, e)
 	for _, req := range reqs {
-		if _, err := p.Result(req); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+		if _, err := p.Result(req); enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 			t.Fatalf("behind a failed write: %v, want 0x6002", err)
 		}
 	}
@@ -168,7 +170,7 @@ func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := p.PublishN(topic, 0, 1); err != nil && ErrorCode(err) != protocol.CodeReadOnlyDegraded { // that of the topic's declaration may be due
+	if _, err := p.PublishN(topic, 0, 1); err != nil && enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded { // that of the topic's declaration may be due
 		t.Fatal(err)
 	}
 	await.Until(t, "the failed write makes the broker unhealthy", func() error {
@@ -177,7 +179,7 @@ func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := p.PublishN(topic, 1, 1); ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+	if _, err := p.PublishN(topic, 1, 1); enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("a later publish: %v, want 0x6002", err)
 	}
 	closeFailed(t, e)
@@ -198,7 +200,7 @@ func TestEngine_FailedSegmentFlushStopsAcknowledging(t *testing.T) {
 		n, err = p.PublishN(topic, acked, 256)
 		acked += n
 	}
-	if ErrorCode(err) != protocol.CodeReadOnlyDegraded {
+	if enginetest.ErrorCode(err) != protocol.CodeReadOnlyDegraded {
 		t.Fatalf("with segments that can't be flushed: %v after %d, want 0x6002", err, acked)
 	}
 	closeFailed(t, e)
@@ -209,10 +211,10 @@ func TestEngine_FailedSegmentFlushStopsAcknowledging(t *testing.T) {
 func TestEngine_FullDiskRefusesBeforeAcknowledgingAndResumes(t *testing.T) {
 	t.Parallel()
 	f, _, e, p, topic := openFaulty(t)
-	defer MustClose(t, e)
+	defer enginetest.MustClose(t, e)
 	send := func(seq uint64, value []byte) (protocol.PubResult, error) {
 		req := p.Send(protocol.Pub{TopicID: topic, ProducerID: 9, ProducerSeq: seq, Value: value})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		return p.Result(req)
 	}
 	first := make([]byte, 1016) // as publishN's
@@ -226,16 +228,16 @@ func TestEngine_FullDiskRefusesBeforeAcknowledgingAndResumes(t *testing.T) {
 	acked++
 	f.Free.Store(1 << 20)
 	// It takes until the free space is looked at.
-	if acked, err = p.PublishUntilRefused(topic, acked); ErrorCode(err) != protocol.CodeStorageHighWatermark {
+	if acked, err = p.PublishUntilRefused(topic, acked); enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 		t.Fatalf("on a full disk: %v, want 0x4004", err)
 	}
 	if res, err := send(1, first); err != nil || res.Sequence != 1 || res.Flags != protocol.ResultFlagDeduplicated {
 		t.Errorf("what is stored already, on a full disk: %+v, %v", res, err)
 	}
-	if _, err := send(2, first); ErrorCode(err) != protocol.CodeStorageHighWatermark {
+	if _, err := send(2, first); enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 		t.Errorf("the producer's next one: %v, want 0x4004", err)
 	}
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	for i := 1; i <= acked; i++ {
 		m := r.Next()
 		wantValue(t, &m, i)
@@ -249,7 +251,7 @@ func TestEngine_FullDiskRefusesBeforeAcknowledgingAndResumes(t *testing.T) {
 		if n == 1 {
 			break
 		}
-		if ErrorCode(err) != protocol.CodeStorageHighWatermark {
+		if enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 			t.Fatal(err)
 		}
 	}
@@ -274,7 +276,7 @@ func TestEngine_SegmentsWithoutSpaceLoseNothing(t *testing.T) {
 		n, err := p.PublishN(topic, acked, 40<<10-acked)
 		acked += n
 		switch {
-		case ErrorCode(err) == protocol.CodeStorageHighWatermark:
+		case enginetest.ErrorCode(err) == protocol.CodeStorageHighWatermark:
 			held++
 			f.Set(nil) // there is free space again
 			time.Sleep(time.Millisecond)
@@ -285,21 +287,21 @@ func TestEngine_SegmentsWithoutSpaceLoseNothing(t *testing.T) {
 	if held == 0 {
 		t.Error("no publish was refused")
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	o.OpenDevice = nil
 	checkAll(t, o, "t", acked)
 }
 
 func TestEngine_ConsumerAcknowledgementsSurviveARestart(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	if _, err := p.PublishN(topic, 0, 300); err != nil {
 		t.Fatal(err)
 	}
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	unacked := map[uint64]bool{}
 	for i := 1; i <= 300; i++ {
 		m := r.Next()
@@ -313,10 +315,10 @@ func TestEngine_ConsumerAcknowledgementsSurviveARestart(t *testing.T) {
 		}
 	}
 	e.ClientClosed(r.Client)
-	MustClose(t, e)
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
-	r = NewPeer(t, e).Rejoin("g", topic, r.Sub.MemberID)
+	enginetest.MustClose(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	r = enginetest.NewPeer(t, e).Rejoin("g", topic, r.Sub.MemberID)
 	for range len(unacked) {
 		m := r.Next()
 		if !unacked[m.Sequence] {
@@ -332,11 +334,11 @@ func TestEngine_ConsumerAcknowledgementsSurviveARestart(t *testing.T) {
 // TestEngine_PublishDoesNotAllocatePerMessage publishes batches through the whole path, from the event loop to the
 // response, and looks at what the process allocated for it.
 func TestEngine_PublishDoesNotAllocatePerMessage(t *testing.T) {
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 4).TopicID
-	c := &countingClient{Client: NewClient(), done: make(chan struct{}, 1)}
+	c := &countingClient{Client: enginetest.NewClient(), done: make(chan struct{}, 1)}
 	value := make([]byte, 100)
 	const batch = 2000
 	var pseq [4]uint64
@@ -347,7 +349,7 @@ func TestEngine_PublishDoesNotAllocatePerMessage(t *testing.T) {
 			pseq[part]++
 			p.Ingress.Publish(c, uint64(i), &protocol.Pub{TopicID: topic, Partition: uint16(part), ProducerID: 3, ProducerSeq: pseq[part], Value: value})
 		}
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		<-c.done
 	}
 	for range 30 {
@@ -360,7 +362,7 @@ func TestEngine_PublishDoesNotAllocatePerMessage(t *testing.T) {
 
 // countingClient counts responses and keeps nothing.
 type countingClient struct {
-	*Client
+	*enginetest.Client
 	left atomic.Int64
 	done chan struct{}
 }
@@ -384,11 +386,11 @@ func (c *countingClient) CompleteRun(req uint64, frames []byte, size int) {
 // counts nevertheless: a burst must not eat the reserve.
 func TestEngine_SpaceReserveHoldsBetweenSpaceChecks(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	var f Faults
+	o := enginetest.SmallOptions(t.TempDir())
+	var f enginetest.Faults
 	o.OpenDevice = f.DeviceOpener(t)
 	const room = 40 << 20
-	f.Free.Store(DefaultSpaceReserveBytes + room)
+	f.Free.Store(engine.DefaultSpaceReserveBytes + room)
 	var looked atomic.Bool
 	f.Set(func(op *ring.Op) error {
 		if op.Kind == ring.StatFS && looked.Swap(true) {
@@ -396,9 +398,9 @@ func TestEngine_SpaceReserveHoldsBetweenSpaceChecks(t *testing.T) {
 		}
 		return nil
 	})
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	stored := 0
 	for stored < 4*room/1024 {
@@ -417,11 +419,11 @@ func TestEngine_SpaceReserveHoldsBetweenSpaceChecks(t *testing.T) {
 // as long as one of its rounds does.
 func TestEngine_RoundsKeptForConsumersLeaveRoomForNewOnes(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.TailBytes = 24 << 20
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	publish := func(from int) {
 		for i := range 40 {
@@ -445,27 +447,27 @@ func TestEngine_RoundsKeptForConsumersLeaveRoomForNewOnes(t *testing.T) {
 func TestEngine_ThousandsOfPartitionsAreMadeWithFewDiskOperations(t *testing.T) {
 	t.Parallel()
 	const partitions, most = 9000, 1000
-	f := &Faults{}
+	f := &enginetest.Faults{}
 	var ops atomic.Int64
 	f.Set(func(*ring.Op) error {
 		ops.Add(1)
 		return nil
 	})
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.OpenDevice = f.DeviceOpener(t)
 	for start := range 2 {
-		e := MustOpen(t, o)
-		p := NewPeer(t, e)
+		e := enginetest.MustOpen(t, o)
+		p := enginetest.NewPeer(t, e)
 		topic := p.Declare("t", partitions).TopicID
 		for _, partition := range []uint16{0, partitions - 1} {
 			m := protocol.Pub{TopicID: topic, Partition: partition, ProducerID: 1, ProducerSeq: uint64(start + 1), Value: []byte("m")}
 			req := p.Send(m)
-			Flush(p.Ingress)
+			enginetest.Flush(p.Ingress)
 			if res, err := p.Result(req); err != nil || res.Sequence != uint64(start+1) {
 				t.Fatalf("start %d, partition %d: %+v, %v", start, partition, res, err)
 			}
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 		n := ops.Swap(0)
 		t.Logf("start %d: %d disk operations", start, n)
 		if n > most {

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"strings"
@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -38,7 +40,7 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 	if ok, state := e.Healthy(); !ok {
 		t.Errorf("state %q", state)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	o.OpenDevice = nil
 	checkAll(t, o, "t", acked)
 }
@@ -46,10 +48,10 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 func TestEngine_OpenFilesAreShared(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ limit, stores, want int }{
-		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, MinOpenFilesPerStore},
+		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, engine.MinOpenFilesPerStore},
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},
 	} {
-		if got := OpenFilesPerStore(c.limit, c.stores); got != c.want {
+		if got := engine.OpenFilesPerStore(c.limit, c.stores); got != c.want {
 			t.Errorf("%d descriptors for %d stores: %d each, want %d", c.limit, c.stores, got, c.want)
 		}
 	}

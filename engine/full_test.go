@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -19,24 +21,24 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	const messages = 300
 	o := crashedWithEverythingInTheJournal(t, messages)
-	f := &Faults{}
+	f := &enginetest.Faults{}
 	o.OpenDevice = f.DeviceOpener(t)
-	f.Set(FullDisk)
+	f.Set(enginetest.FullDisk)
 	for start := range 2 {
-		e := MustOpen(t, o)
-		p := NewPeer(t, e)
+		e := enginetest.MustOpen(t, o)
+		p := enginetest.NewPeer(t, e)
 		topic := p.Declare("t", 1).TopicID
 		// The engine learns of this kind of full disk from its first failed segment write.
 		await.True(t, "the engine notices the full disk", func() bool {
 			return e.Control().Shards.MinFreeDiskBytes() < 0
 		})
-		if _, err := p.PublishN(topic, messages, 1); ErrorCode(err) != protocol.CodeStorageHighWatermark {
+		if _, err := p.PublishN(topic, messages, 1); enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 			t.Fatalf("start %d: a publish on a full disk: %v, want 0x4004", start, err)
 		}
 		if ok, state := e.Healthy(); !ok || !strings.Contains(state, "full") {
 			t.Errorf("start %d: health is %v, %q", start, ok, state)
 		}
-		r := NewPeer(t, e).Subscribe([]string{"first", "second"}[start], topic)
+		r := enginetest.NewPeer(t, e).Subscribe([]string{"first", "second"}[start], topic)
 		for i := 1; i <= messages; i++ {
 			m := r.Next()
 			wantValue(t, &m, i)
@@ -46,7 +48,7 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		}
 		if start == 0 {
 			e.ClientClosed(r.Client)
-			MustClose(t, e)
+			enginetest.MustClose(t, e)
 			continue
 		}
 		f.Set(nil)
@@ -58,7 +60,7 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		})
 		m := r.Next()
 		wantValue(t, &m, acked)
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 		checkAll(t, o, "t", acked)
 	}
 }
@@ -69,11 +71,11 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
 	o := crashedWithEverythingInTheJournal(t, messages)
-	f := &Faults{}
+	f := &enginetest.Faults{}
 	o.OpenDevice = f.DeviceOpener(t)
-	f.Set(FullDisk)
-	e := MustOpen(t, o)
-	r := NewPeer(t, e).Subscribe("g", NewPeer(t, e).Declare("t", 1).TopicID)
+	f.Set(enginetest.FullDisk)
+	e := enginetest.MustOpen(t, o)
+	r := enginetest.NewPeer(t, e).Subscribe("g", enginetest.NewPeer(t, e).Declare("t", 1).TopicID)
 	m := r.Next()
 	err := r.Ack(&m)
 	acked := 0
@@ -81,7 +83,7 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 		acked++
 		m = r.Next()
 	}
-	if ErrorCode(err) != protocol.CodeStorageHighWatermark {
+	if enginetest.ErrorCode(err) != protocol.CodeStorageHighWatermark {
 		t.Fatalf("after %d ACKs, each in a round of its own: %v, want 0x4004", acked, err)
 	}
 	f.Set(nil)
@@ -89,12 +91,12 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 		m = r.Next() // each attempt takes a message
 		return retryIfFull(r.Ack(&m))
 	})
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 }
 
 // crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a
 // segment.
-func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
+func crashedWithEverythingInTheJournal(t *testing.T, messages int) engine.Options {
 	f, o, e, p, topic := openFaulty(t)
 	thaw := make(chan struct{})
 	f.Set(func(op *ring.Op) error {
@@ -110,7 +112,7 @@ func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	copyDir(t, o.DataDir, left)
 	f.Set(nil)
 	close(thaw)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	o.DataDir = left
 	return o
 }

@@ -1,10 +1,11 @@
-package engine
+package engine_test
 
 import (
 	"errors"
 	"runtime"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -12,12 +13,12 @@ import (
 // TestEngine_AFlushThatHangsTakesNoMoreMemory floods a broker whose journal's flush hangs: what has no place is refused
 // at once, the rest waits within the bounds there are, and is stored when the disk goes on.
 func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
-	o := SmallOptions(t.TempDir())
-	var f Faults
+	o := enginetest.SmallOptions(t.TempDir())
+	var f enginetest.Faults
 	o.OpenDevice = f.DeviceOpener(t)
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 
 	goOn := make(chan struct{})
@@ -32,7 +33,7 @@ func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 	reqs := make([]uint64, sent)
 	for i := range reqs {
 		reqs[i] = p.Send(protocol.Pub{TopicID: topic, Value: value})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 	}
 	waiting := 0
 	p.Client.Mu.Lock()

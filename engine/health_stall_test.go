@@ -1,10 +1,12 @@
-package engine
+package engine_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -12,15 +14,15 @@ import (
 
 func TestHealth_ReportsAStalledWriteButNoPause(t *testing.T) {
 	const pollEvery = 25 * time.Millisecond
-	at := &SimClock{Elapsed: time.Second}
+	at := &enginetest.SimClock{Elapsed: time.Second}
 	w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
-	topic, p := w.topic("t", 1), NewPeer(t, w.e)
-	write := &w.e.Control().Options.Latency.Shard(ShardIndex(w.e, topic, 0)).OldestWrite
+	topic, p := w.topic("t", 1), enginetest.NewPeer(t, w.e)
+	write := &w.e.Control().Options.Latency.Shard(enginetest.ShardIndex(w.e, topic, 0)).OldestWrite
 	release := w.disk.Inject(simdisk.Fault{Kind: ring.WriteSync, Hang: true})
-	defer MustClose(t, w.e)
+	defer enginetest.MustClose(t, w.e)
 	defer release()
 	p.Send(protocol.Pub{TopicID: topic, Value: []byte("v")})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if !w.runUntil(time.Second, func() bool { return write.ID() != 0 }) {
 		t.Fatal("no write began")
 	}
@@ -33,12 +35,12 @@ func TestHealth_ReportsAStalledWriteButNoPause(t *testing.T) {
 		}
 	}
 
-	run(DiskStallTimeout / 2)
+	run(engine.DiskStallTimeout / 2)
 	at.Elapsed += time.Minute
 	if failure := w.e.Health().Failure; failure != "" {
 		t.Errorf("after a pause: %s", failure)
 	}
-	run(DiskStallTimeout / 2)
+	run(engine.DiskStallTimeout / 2)
 	if failure := w.e.Health().Failure; !strings.Contains(failure, "a disk write has stalled") {
 		t.Errorf("after a stall that spans the pause, the failure is %q", failure)
 	}

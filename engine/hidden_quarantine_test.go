@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
@@ -16,14 +18,14 @@ import (
 )
 
 // storeDelayed leaves a topic with one delayed message that only the timer store has.
-func storeDelayed(t *testing.T, e *Engine, name string) {
+func storeDelayed(t *testing.T, e *engine.Engine, name string) {
 	k := openKeyed(t, e, name)
-	k.Send(DelayedPub(k.id, "delayed for "+name, MonthMs))
+	k.Send(enginetest.DelayedPub(k.id, "delayed for "+name, enginetest.MonthMs))
 	for range 6 { // a segment ends only between rounds
 		k.fill(100, 1)
 	}
 	k.set(`{"retention_bytes":1}`)
-	await.True(t, "the message is copied", func() bool { return TimerStored(t, e, name) == 1 })
+	await.True(t, "the message is copied", func() bool { return enginetest.TimerStored(t, e, name) == 1 })
 	original := filepath.Join(e.Control().Options.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
 	await.True(t, "the trim has put the copy to use", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
@@ -37,16 +39,16 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 	t.Parallel()
 	const keys = 5
 	stores := map[string]struct {
-		fill    func(t *testing.T, e *Engine, topic string)
-		valueOf []byte                        // in topic a
-		check   func(t *testing.T, e *Engine) // topic b
+		fill    func(t *testing.T, e *engine.Engine, topic string)
+		valueOf []byte                               // in topic a
+		check   func(t *testing.T, e *engine.Engine) // topic b
 	}{
 		port.CompactedTopic: {
-			fill: func(t *testing.T, e *Engine, topic string) {
-				openKeyed(t, e, topic).fill(2*keys, keys).set(CompactEagerly).awaitSurvivors(keys)
+			fill: func(t *testing.T, e *engine.Engine, topic string) {
+				openKeyed(t, e, topic).fill(2*keys, keys).set(enginetest.CompactEagerly).awaitSurvivors(keys)
 			},
-			valueOf: NamedValue("a", 0),
-			check: func(t *testing.T, e *Engine) {
+			valueOf: enginetest.NamedValue("a", 0),
+			check: func(t *testing.T, e *engine.Engine) {
 				if err := readKeyed(e, "b", keys); err != nil {
 					t.Error(err)
 				}
@@ -54,8 +56,8 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 		},
 		port.TimerTopic: {
 			fill: storeDelayed, valueOf: []byte("delayed for a"),
-			check: func(t *testing.T, e *Engine) {
-				if n := TimerStored(t, e, "b"); n != 1 {
+			check: func(t *testing.T, e *engine.Engine) {
+				if n := enginetest.TimerStored(t, e, "b"); n != 1 {
 					t.Errorf("topic b has %d delayed messages", n)
 				}
 			},
@@ -65,15 +67,15 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 		for _, action := range []string{"delete", "purge"} {
 			t.Run(hidden[1:]+"/"+action, func(t *testing.T) {
 				t.Parallel()
-				o := SmallOptions(t.TempDir())
+				o := enginetest.SmallOptions(t.TempDir())
 				o.Shards, o.SegmentMaxBytes, o.RetentionEvery = 1, 256<<10, 20*time.Millisecond
-				e := MustOpen(t, o)
-				defer func() { MustClose(t, e) }()
+				e := enginetest.MustOpen(t, o)
+				defer func() { enginetest.MustClose(t, e) }()
 				c.fill(t, e, "a")
 				c.fill(t, e, "b")
-				dir := HiddenDir(e, hidden)
-				MustClose(t, e)
-				if !EditSegments(t, dir, c.valueOf, flipValue) {
+				dir := enginetest.HiddenDir(e, hidden)
+				enginetest.MustClose(t, e)
+				if !enginetest.EditSegments(t, dir, c.valueOf, flipValue) {
 					t.Fatal("no segment has the parcel")
 				}
 				dirs, _ := filepath.Glob(dir)
@@ -83,11 +85,11 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 				}
 
 				o.RetentionEvery = 24 * time.Hour // no regular check comes to help
-				e = MustOpen(t, o)
+				e = enginetest.MustOpen(t, o)
 				if err := e.CheckNoQuarantine(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
 					t.Fatalf("a backup of the damaged topic: %v", err)
 				}
-				p := NewPeer(t, e)
+				p := enginetest.NewPeer(t, e)
 				if action == "purge" {
 					mustPurge(t, p, "a")
 				} else {
@@ -95,14 +97,14 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 				}
 				await.Until(t, "a backup succeeds", func() error {
 					_, err := backup.Take(t.Context(), t.TempDir(), backupPeer{Peer: p}, backup.Options{})
-					if err != nil && ErrorCode(err) != protocol.CodeBackupSourceDamaged {
+					if err != nil && enginetest.ErrorCode(err) != protocol.CodeBackupSourceDamaged {
 						t.Fatal(err)
 					}
 					return err
 				})
 				c.check(t, e)
-				MustClose(t, e)
-				e = MustOpen(t, o)
+				enginetest.MustClose(t, e)
+				e = enginetest.MustOpen(t, o)
 				if err := e.CheckNoQuarantine(); err != nil {
 					t.Errorf("after a restart: %v", err)
 				}

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -28,18 +30,18 @@ const (
 type steadyLoad struct {
 	*steppedBroker
 	id        uint16
-	publisher *Client
+	publisher *enginetest.Client
 	sent      time.Duration // the last publish
 }
 
 func newSteadyLoad(t *testing.T) *steadyLoad {
 	t.Helper()
-	at := &SimClock{}
+	at := &enginetest.SimClock{}
 	disk := simdisk.New(simdisk.Options{
 		Seed: 1, Now: at.Now, Latency: func(*ring.Op, *rand.Rand) time.Duration { return holdFlush },
 	})
-	l := &steadyLoad{steppedBroker: openStepped(t, t.TempDir(), at, disk), publisher: NewClient()}
-	t.Cleanup(func() { MustClose(t, l.e) })
+	l := &steadyLoad{steppedBroker: openStepped(t, t.TempDir(), at, disk), publisher: enginetest.NewClient()}
+	t.Cleanup(func() { enginetest.MustClose(t, l.e) })
 	l.id = l.topic("t", 1)
 	l.subscribe("g")
 	return l
@@ -61,12 +63,14 @@ func (l *steadyLoad) credit(mode protocol.CreditMode, count uint16) {
 
 func (l *steadyLoad) publish(p *protocol.Pub) {
 	l.in.Publish(l.publisher, l.publisher.NextRequest(), p)
-	Flush(l.in)
+	enginetest.Flush(l.in)
 }
 
 func (l *steadyLoad) pass(d time.Duration) { l.runUntil(d, func() bool { return false }) }
 
-func (l *steadyLoad) stats() ShardStats { return l.e.ShardStats(ShardIndex(l.e, l.id, 0)) }
+func (l *steadyLoad) stats() engine.ShardStats {
+	return l.e.ShardStats(enginetest.ShardIndex(l.e, l.id, 0))
+}
 
 // next publishes a message gap after the previous one, and returns its delivery, which must take one flush.
 func (l *steadyLoad) next(gap time.Duration) *protocol.Msg {
@@ -220,7 +224,7 @@ func (l *steadyLoad) prepare() uint64 {
 
 // moveToFirstShard moves the load to the journal that has the metadata and Kafka's offsets.
 func (l *steadyLoad) moveToFirstShard() {
-	if ShardIndex(l.e, l.id, 0) != 0 {
+	if enginetest.ShardIndex(l.e, l.id, 0) != 0 {
 		l.id = l.topic("u", 1)
 		l.subscribe("h")
 	}
@@ -283,7 +287,7 @@ func TestHold_EndsForALaterResponseThatIsAwaited(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newSteadyLoad(t)
 			l.id = l.topic("u", 2)
-			if ShardIndex(l.e, l.id, 0) == 0 {
+			if enginetest.ShardIndex(l.e, l.id, 0) == 0 {
 				l.id = l.topic("v", 2) // LEAVE writes to the first journal, which would end the hold by itself
 			}
 			l.subscribe("h")
@@ -339,7 +343,7 @@ func (j holdJobs) deliveryTimes(t *testing.T, ack func(*steadyLoad, *protocol.Ms
 	for _, name := range []string{"u", "jobs"} {
 		l.id = l.topic(name, 1)
 	}
-	if ShardIndex(l.e, l.id, 0) != ShardIndex(l.e, other, 0) {
+	if enginetest.ShardIndex(l.e, l.id, 0) != enginetest.ShardIndex(l.e, other, 0) {
 		t.Fatal("the topics are on different shards")
 	}
 	if _, err := l.call(protocol.OpDeclare, (&protocol.Declare{
@@ -435,7 +439,7 @@ func TestHold_GroupsShareOneRound(t *testing.T) {
 		}
 		return l.stats().Rounds - before
 	}
-	l.c, l.sub = NewClient(), protocol.SubResult{} // the last member reads its own connection
+	l.c, l.sub = enginetest.NewClient(), protocol.SubResult{} // the last member reads its own connection
 	run(30)
 	if rounds := run(50); rounds != 50 {
 		t.Errorf("50 messages for %d groups took %d rounds", groups, rounds)
@@ -470,11 +474,11 @@ func TestHold_WorksWithInlineTurns(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
 	clock := new(manualClock)
 	o.Clock, o.Shards = clock, 1
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	var req uint64
 	for seq := uint64(1); seq <= 60 || executed.Load() == 0; seq++ {
 		clock.ns.Add(int64(500 * time.Microsecond))
@@ -500,7 +504,7 @@ func TestHold_ShutdownCommitsTheRound(t *testing.T) {
 	t.Parallel()
 	l := newSteadyLoad(t)
 	_, spare := l.hold(1)
-	MustClose(t, l.e)
+	enginetest.MustClose(t, l.e)
 	l.steppedBroker = openStepped(t, l.dir, l.time, l.disk)
 	l.subscribe("g")
 	l.runUntil(time.Minute, func() bool { return len(l.msgs) > 0 })

@@ -1,10 +1,12 @@
-package engine
+package engine_test
 
 import (
 	"errors"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -21,10 +23,10 @@ func testBatch(topic uint16, producerSeq uint64, count int) *protocol.PubBatch {
 
 func TestPublishBatch_IsStoredOnceAcrossARestart(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	for life := range uint64(2) {
-		e := MustOpen(t, o)
-		p := NewPeer(t, e)
+		e := enginetest.MustOpen(t, o)
+		p := enginetest.NewPeer(t, e)
 		topic := p.Declare("t", 1).TopicID
 		for i := range 3 + life {
 			r, err := p.PublishBatch(testBatch(topic, 1+2000*i, 2000))
@@ -32,15 +34,15 @@ func TestPublishBatch_IsStoredOnceAcrossARestart(t *testing.T) {
 				t.Errorf("life %d, batch %d: got %+v, %v", life, i, r, err)
 			}
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }
 
 func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	if _, err := p.PublishBatch(testBatch(topic, 1, 10)); err != nil {
 		t.Fatal(err)
@@ -62,7 +64,7 @@ func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
 		}
 	}
 	req := p.Send(protocol.Pub{TopicID: topic, ProducerID: 7, ProducerSeq: 11})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if r, err := p.Result(req); err != nil || r.Sequence != 11 || r.Flags != 0 {
 		t.Errorf("the next single publish: got %+v, %v", r, err)
 	}
@@ -70,14 +72,14 @@ func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
 
 func TestPublishBatch_NeedsItsFeatureLevel(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.MaxFeatureLevel = 1
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
 	if h := e.Handshake(); h.FeatureLevel != 1 || h.Features.Has(protocol.FeaturePublishBatch) || h.ClusterID != [16]byte{} {
 		t.Errorf("handshake: %+v", h)
 	}
-	p := NewPeer(t, e)
+	p := enginetest.NewPeer(t, e)
 	_, err := p.PublishBatch(testBatch(p.Declare("t", 1).TopicID, 1, 2))
 	if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "cluster finalize") {
 		t.Errorf("got %v, want an error that names the command", err)
@@ -87,32 +89,32 @@ func TestPublishBatch_NeedsItsFeatureLevel(t *testing.T) {
 func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
 	t.Parallel()
 	handshake := func(dir string) protocol.ConnectResult {
-		e := MustOpen(t, SmallOptions(dir))
-		defer MustClose(t, e)
+		e := enginetest.MustOpen(t, enginetest.SmallOptions(dir))
+		defer enginetest.MustClose(t, e)
 		return e.Handshake()
 	}
 	dir := t.TempDir()
 	first, again, other := handshake(dir), handshake(dir), handshake(t.TempDir())
-	if first.FeatureLevel != uint16(feature.Newest) || first.Features != ServedFeatures|protocol.FeatureRedriveToGroup ||
+	if first.FeatureLevel != uint16(feature.Newest) || first.Features != engine.ServedFeatures|protocol.FeatureRedriveToGroup ||
 		first != again || first.ClusterID == other.ClusterID {
 		t.Errorf("first start %+v, restart %+v, another directory %+v", first, again, other)
 	}
 }
 
 func TestPublishBatch_DoesNotAllocatePerBatch(t *testing.T) {
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	const batches, count = 1000, 10
 	m := testBatch(p.Declare("t", 1).TopicID, 1, count)
-	c := &countingClient{Client: NewClient(), done: make(chan struct{}, 1)}
+	c := &countingClient{Client: enginetest.NewClient(), done: make(chan struct{}, 1)}
 	step := func() {
 		c.left.Store(batches)
 		for i := range uint64(batches) {
 			p.Ingress.PublishBatch(c, i, m, nil)
 			m.ProducerSeq += count
 		}
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		<-c.done
 	}
 	for range 20 {

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"encoding/binary"
@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -27,11 +29,11 @@ func (d inlineDevice) Execute(op *ring.Op) {
 	d.Ring.Execute(op)
 }
 
-func inlineOptions(dir string) (o Options, executed, delay *atomic.Int64) {
-	o = SmallOptions(dir)
+func inlineOptions(dir string) (o engine.Options, executed, delay *atomic.Int64) {
+	o = enginetest.SmallOptions(dir)
 	executed, delay = new(atomic.Int64), new(atomic.Int64)
-	o.OpenDevice = func() (Device, error) {
-		r, err := ring.New(ring.Options{Entries: RingEntries, Logger: o.Logger})
+	o.OpenDevice = func() (engine.Device, error) {
+		r, err := ring.New(ring.Options{Entries: engine.RingEntries, Logger: o.Logger})
 		if err != nil {
 			return nil, err
 		}
@@ -52,8 +54,8 @@ func repeatUntil(t *testing.T, what string, do func() bool) {
 
 func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders", 1).TopicID
 	seq := uint64(0)
 	repeatUntil(t, "publishes find the shard asleep", func() bool {
@@ -65,13 +67,13 @@ func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 	if counts := e.ShardStats(0).RoundsByFlushReason; counts["inline"] < 20 || counts["leader"] > 0 {
 		t.Errorf("rounds by reason: %v", counts)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
-	p = NewPeer(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p = enginetest.NewPeer(t, e)
 	req := p.Send(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: seq, Value: binary.BigEndian.AppendUint64(nil, seq)})
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if res, err := p.Result(req); err != nil || res.Sequence != seq || res.Flags != protocol.ResultFlagDeduplicated {
 		t.Errorf("the last one again, after a restart: %+v, %v", res, err)
 	}
@@ -79,9 +81,9 @@ func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
 
 func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 	o, executed, delay := inlineOptions(t.TempDir())
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders", 1).TopicID
 	delay.Store(int64(2 * worstWrite))
 	seq := uint64(0)
@@ -108,15 +110,15 @@ func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
 // What is sent would wait while the coordinator's or the loop's thread writes.
 func TestLend_NoInlineWritesDuringLargeDeliveries(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("orders", 1).TopicID
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	seq, looked := uint64(0), 0
 	repeatUntil(t, "publishes beside large deliveries", func() bool {
 		req := p.Send(protocol.Pub{TopicID: topic, Value: make([]byte, 128<<10)})
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
@@ -142,13 +144,13 @@ func TestLend_NoInlineWritesDuringLargeDeliveries(t *testing.T) {
 func TestLend_NoRequestIsForgotten(t *testing.T) {
 	o, executed, _ := inlineOptions(t.TempDir())
 	o.Shards = 2
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	topic := NewPeer(t, e).Declare("orders", 4).TopicID
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	topic := enginetest.NewPeer(t, e).Declare("orders", 4).TopicID
 	var wg sync.WaitGroup
 	for id := range uint64(6) {
 		wg.Go(func() {
-			p := NewPeer(t, e)
+			p := enginetest.NewPeer(t, e)
 			for i := range uint64(150) {
 				switch i % 10 {
 				case 3:
@@ -158,13 +160,13 @@ func TestLend_NoRequestIsForgotten(t *testing.T) {
 					for range inlineRequests * 2 {
 						last = p.Send(protocol.Pub{TopicID: topic, Partition: uint16(id % 4), Value: make([]byte, 2048)})
 					}
-					Flush(p.Ingress)
+					enginetest.Flush(p.Ingress)
 					if _, err := p.Result(last); err != nil {
 						t.Errorf("a pipeline: %v", err)
 					}
 				default:
 					req := p.Send(protocol.Pub{TopicID: topic, Partition: uint16((id + i) % 4), Value: []byte("value")})
-					Flush(p.Ingress)
+					enginetest.Flush(p.Ingress)
 					if _, err := p.Result(req); err != nil {
 						t.Errorf("publish: %v", err)
 					}
@@ -182,8 +184,8 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 	for _, interval := range []time.Duration{0, time.Microsecond} {
 		o, executed, _ := inlineOptions(t.TempDir())
 		o.Shards, o.CommitInterval = 2, interval
-		e := MustOpen(t, o)
-		p, hooks := NewPeer(t, e), shard.Hooks(e.Control().Shards[0])
+		e := enginetest.MustOpen(t, o)
+		p, hooks := enginetest.NewPeer(t, e), shard.Hooks(e.Control().Shards[0])
 		topic := p.Declare("orders", 1).TopicID
 		p.PublishOne(topic, 1, 1)
 		seq, before := uint64(1), executed.Load()
@@ -202,6 +204,6 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 			p.PublishOne(topic, 1, seq)
 			return executed.Load() > before+1
 		})
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }

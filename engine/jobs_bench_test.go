@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"encoding/binary"
@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -22,26 +24,26 @@ func BenchmarkQuietTopicBesideIDs(b *testing.B) {
 	} {
 		b.Run(fmt.Sprintf("held=%d/churn=%d", c.held, 1000*c.churnPerTick), func(b *testing.B) {
 			dir := b.TempDir()
-			o := DefaultOptions(dir)
+			o := engine.DefaultOptions(dir)
 			o.Logger = slog.New(slog.DiscardHandler)
 			if c.held > o.DedupMaxIDs {
 				o.DedupMaxIDs = 1 << 21
 			}
-			e := MustOpen(b, o)
-			defer MustClose(b, e)
-			p := NewPeer(b, e)
+			e := enginetest.MustOpen(b, o)
+			defer enginetest.MustClose(b, e)
+			p := enginetest.NewPeer(b, e)
 			quiet, ids := p.Declare("quiet", 1).TopicID, idSource{peer: p, topic: p.Declare("jobs", 1).TopicID}
 			for ids.count < c.held {
 				p.WantResponse(ids.add(protocol.MaxPubOnceCount, protocol.MaxDedupWindowMs), nil)
 			}
-			r, start, result := NewPeer(b, e).Subscribe("g", quiet), time.Now(), make(chan []time.Duration)
+			r, start, result := enginetest.NewPeer(b, e).Subscribe("g", quiet), time.Now(), make(chan []time.Duration)
 			go func() { result <- r.SortedLatencies(c.ticks, start) }()
 			checkpoints := map[time.Time]bool{}
 			for tick := range c.ticks {
 				time.Sleep(time.Duration(tick)*time.Millisecond - time.Since(start))
 				sentAt := binary.BigEndian.AppendUint64(nil, uint64(time.Since(start)))
 				p.Send(protocol.Pub{TopicID: quiet, Value: sentAt})
-				Flush(p.Ingress)
+				enginetest.Flush(p.Ingress)
 				if c.churnPerTick > 0 {
 					ids.add(c.churnPerTick, protocol.MinDedupWindowMs)
 				}
@@ -60,7 +62,7 @@ func BenchmarkQuietTopicBesideIDs(b *testing.B) {
 
 // idSource publishes messages with new ids.
 type idSource struct {
-	peer  *Peer
+	peer  *enginetest.Peer
 	topic uint16
 	count int
 }
@@ -69,7 +71,7 @@ func (s *idSource) add(n int, windowMs uint32) (req uint64) {
 	messages := make([]protocol.OnceMessage, n)
 	for i := range messages {
 		s.count++
-		messages[i] = OnceMessage(fmt.Sprint(s.count), 1, 0)
+		messages[i] = enginetest.OnceMessage(fmt.Sprint(s.count), 1, 0)
 		messages[i].WindowMs = windowMs
 	}
 	return s.peer.PostOnce(s.topic, messages...)

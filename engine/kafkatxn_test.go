@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"os"
@@ -8,23 +8,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func newTxnBroker(t *testing.T, tune func(*Options)) *TxnBroker {
+func newTxnBroker(t *testing.T, tune func(*engine.Options)) *enginetest.TxnBroker {
 	t.Parallel()
-	b := &TxnBroker{T: t, Options: SmallOptions(t.TempDir())}
+	b := &enginetest.TxnBroker{T: t, Options: enginetest.SmallOptions(t.TempDir())}
 	b.Options.Shards = 2
 	if tune != nil {
 		tune(&b.Options)
 	}
-	b.Engine = MustOpen(t, b.Options)
-	t.Cleanup(func() { MustClose(t, b.Engine) })
-	b.Topic = NewPeer(t, b.Engine).Declare("t", 2).TopicID
+	b.Engine = enginetest.MustOpen(t, b.Options)
+	t.Cleanup(func() { enginetest.MustClose(t, b.Engine) })
+	b.Topic = enginetest.NewPeer(t, b.Engine).Declare("t", 2).TopicID
 	await.True(t, "the feature level is set", func() bool { return b.Engine.View().Writable })
 	return b
 }
@@ -63,7 +65,7 @@ func TestKafkaTxn_ReadsStopAtOpenTransactionsAndLeaveOutAbortedOnes(t *testing.T
 
 func TestKafkaTxn_AWaitingGroupIsWokenAndSkipsAbortedMessages(t *testing.T) {
 	b := newTxnBroker(t, nil)
-	r, p := NewPeer(t, b.Engine).Subscribe("g", b.Topic), b.Producer("p", time.Hour)
+	r, p := enginetest.NewPeer(t, b.Engine).Subscribe("g", b.Topic), b.Producer("p", time.Hour)
 	p.Send(0, "aborted")
 	p.Must(p.End(false))
 	p.Send(0, "committed")
@@ -79,7 +81,7 @@ func TestKafkaTxn_AWaitingGroupIsWokenAndSkipsAbortedMessages(t *testing.T) {
 
 func TestKafkaTxn_FindAndTraceKnowOfTransactions(t *testing.T) {
 	b := newTxnBroker(t, nil)
-	p, peer := b.Producer("p", time.Hour), NewPeer(t, b.Engine)
+	p, peer := b.Producer("p", time.Hour), enginetest.NewPeer(t, b.Engine)
 	p.Send(0, "first, aborted")
 	p.Must(p.End(false))
 	p.Send(0, "second, committed")
@@ -103,7 +105,7 @@ func TestKafkaTxn_FindAndTraceKnowOfTransactions(t *testing.T) {
 }
 
 func TestKafkaTxn_CompactionKeepsTheCommittedValue(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) { o.RetentionEvery = 20 * time.Millisecond })
+	b := newTxnBroker(t, func(o *engine.Options) { o.RetentionEvery = 20 * time.Millisecond })
 	p := b.Producer("p", time.Hour)
 	for _, value := range []string{"old", "committed", "aborted"} {
 		p.Send(0, value)
@@ -162,7 +164,7 @@ func TestKafkaTxn_APurgeStopsAtTheStableEndAndFreesAbortedRanges(t *testing.T) {
 	p.Send(0, "open")
 	publishTo(t, b.Engine, b.Topic, 0, 3)
 	b.AwaitRanges(2)
-	if n := mustPurge(t, NewPeer(t, b.Engine), "t"); n != 1 {
+	if n := mustPurge(t, enginetest.NewPeer(t, b.Engine), "t"); n != 1 {
 		t.Errorf("purged %d messages, want 1", n)
 	}
 	b.AwaitRanges(1)
@@ -172,7 +174,7 @@ func TestKafkaTxn_APurgeStopsAtTheStableEndAndFreesAbortedRanges(t *testing.T) {
 }
 
 func TestKafkaTxn_RetentionStopsAtTheStableEnd(t *testing.T) {
-	b := newTxnBroker(t, func(o *Options) { o.SegmentMaxBytes, o.RetentionEvery = 64<<10, 20*time.Millisecond })
+	b := newTxnBroker(t, func(o *engine.Options) { o.SegmentMaxBytes, o.RetentionEvery = 64<<10, 20*time.Millisecond })
 	b.Configure(`{"retention_bytes":1,"retention_unread":"delete"}`)
 	large, p, q := strings.Repeat("x", 50<<10), b.Producer("p", time.Hour), b.Producer("q", time.Hour)
 	p.Send(0, "open")
@@ -210,7 +212,7 @@ func TestKafkaTxn_ADeletedTopicLeavesNoRanges(t *testing.T) {
 	}
 	p.Send(0, "open")
 	q.Send(1, "open")
-	NewPeer(t, b.Engine).RemoveTopic("t")
+	enginetest.NewPeer(t, b.Engine).RemoveTopic("t")
 	if code := p.Add(1); code != kafkatxn.UnknownTopic {
 		t.Errorf("adding a deleted partition: error %d", code)
 	}
@@ -226,7 +228,7 @@ func TestKafkaTxn_AnAbortDuringAQuarantineHoldsAfterTheRepair(t *testing.T) {
 	p.Send(0, "aborted")
 	dir, saved := filepath.Join(b.Options.DataDir, "topics", "1", "1"), t.TempDir()
 	b.Restart(func() {
-		CopyTree(t, dir, saved)
+		enginetest.CopyTree(t, dir, saved)
 		segments, _ := filepath.Glob(filepath.Join(dir, "*.mqs"))
 		if err := os.Truncate(segments[0], 10); err != nil {
 			t.Fatal(err)
@@ -242,8 +244,8 @@ func TestKafkaTxn_AnAbortDuringAQuarantineHoldsAfterTheRepair(t *testing.T) {
 	b.WantVisible(0, "meanwhile", 2)
 
 	b.Restart(func() {
-		RemoveAll(t, dir)
-		CopyTree(t, saved, dir)
+		enginetest.RemoveAll(t, dir)
+		enginetest.CopyTree(t, saved, dir)
 	})
 	await.True(t, "the partition can be added", func() bool { return p.Add(1) == kafkatxn.OK })
 	p.Send(1, "later")

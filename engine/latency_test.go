@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"math/rand/v2"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,7 +16,7 @@ import (
 
 // openTimed starts a stepped broker whose disk takes 1 to 3 ms, and now and then 10 ms.
 func openTimed(t *testing.T) *steppedBroker {
-	at := &SimClock{}
+	at := &enginetest.SimClock{}
 	latency := func(_ *ring.Op, rng *rand.Rand) time.Duration {
 		if rng.IntN(50) == 0 {
 			return 10 * time.Millisecond
@@ -23,15 +24,15 @@ func openTimed(t *testing.T) *steppedBroker {
 		return time.Duration(1000+rng.IntN(2000)) * time.Microsecond
 	}
 	w := openStepped(t, t.TempDir(), at, simdisk.New(simdisk.Options{Seed: 1, Now: at.Now, Latency: latency}))
-	t.Cleanup(func() { MustClose(t, w.e) })
+	t.Cleanup(func() { enginetest.MustClose(t, w.e) })
 	return w
 }
 
 // timeRequest returns how long a client waits for the response to the request that send makes.
-func timeRequest(w *steppedBroker, p *Peer, send func() uint64) time.Duration {
+func timeRequest(w *steppedBroker, p *enginetest.Peer, send func() uint64) time.Duration {
 	w.t.Helper()
 	began, req := w.time.Elapsed, send()
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	if !w.runUntil(time.Minute, func() bool { return p.Client.Answers[req] != nil }) {
 		w.t.Fatal("the request got no response")
 	}
@@ -60,12 +61,12 @@ func TestLatency_AQuietTopicsPercentilesAreWhatItsClientSees(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := openTimed(t)
 			quiet, _, busy := w.topic("quiet", 1), w.topic("other-shard", 1), w.topic("busy", 1)
-			bulk, light, value := NewPeer(t, w.e), NewPeer(t, w.e), make([]byte, 8000)
+			bulk, light, value := enginetest.NewPeer(t, w.e), enginetest.NewPeer(t, w.e), make([]byte, 8000)
 			var seen []time.Duration
 			for range 200 {
-				for ShardOf(w.e, busy, 0).QueuedBytes(busy) < backlogBytes {
+				for enginetest.ShardOf(w.e, busy, 0).QueuedBytes(busy) < backlogBytes {
 					bulk.Send(protocol.Pub{TopicID: busy, Value: value})
-					Flush(bulk.Ingress)
+					enginetest.Flush(bulk.Ingress)
 				}
 				seen = append(seen, timeRequest(w, light, func() uint64 {
 					return light.Send(protocol.Pub{TopicID: quiet, Value: value[:100]})
@@ -88,7 +89,7 @@ func TestLatency_AQuietTopicsPercentilesAreWhatItsClientSees(t *testing.T) {
 
 func TestLatency_CountsPublishesWithDeduplication(t *testing.T) {
 	w := openTimed(t)
-	topic, p := w.topic("jobs", 1), NewPeer(t, w.e)
+	topic, p := w.topic("jobs", 1), enginetest.NewPeer(t, w.e)
 	var seen []time.Duration
 	for i := range 100 {
 		var b batch.Builder
@@ -100,7 +101,7 @@ func TestLatency_CountsPublishesWithDeduplication(t *testing.T) {
 		}
 		seen = append(seen, timeRequest(w, p, func() uint64 {
 			req := p.Client.NextRequest()
-			p.Ingress.Request(p.Client, req, protocol.OpPubOnce, PayloadOf(m.AppendFrame(nil)))
+			p.Ingress.Request(p.Client, req, protocol.OpPubOnce, enginetest.PayloadOf(m.AppendFrame(nil)))
 			return req
 		}))
 	}

@@ -1,19 +1,22 @@
-package engine
+package engine_test
 
 import (
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 )
 
 func TestOpenLayout_RefusesACountThatHidesAShard(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 2
-	MustClose(t, MustOpen(t, o))
-	if err := WriteLayout(o.DataDir, NewLayout(1, 1)); err != nil {
+	enginetest.MustClose(t, enginetest.MustOpen(t, o))
+	if err := engine.WriteLayout(o.DataDir, engine.NewLayout(1, 1)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenLayout(o.DataDir, 0, 1); err == nil || !strings.Contains(err.Error(), "the data of 2 shards") {
+	if _, err := engine.OpenLayout(o.DataDir, 0, 1); err == nil || !strings.Contains(err.Error(), "the data of 2 shards") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
@@ -17,47 +19,47 @@ const jobsPerPartition = 20
 
 // moveJobsToTimerStore returns a stopped broker of two shards. Retention has moved the delayed jobs of topic 1, "t", to
 // the timer store, which is topic 2. Partition 0 is in shard 1, and partition 1 in shard 0.
-func moveJobsToTimerStore(t *testing.T, keepsSegments bool) Options {
-	o := SmallOptions(t.TempDir())
+func moveJobsToTimerStore(t *testing.T, keepsSegments bool) engine.Options {
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.RetentionEvery = 2, 30*time.Millisecond
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	p.Declare("t", 2)
 	for i := range uint16(2 * jobsPerPartition) {
-		job := DelayedPub(1, "later", MonthMs)
+		job := enginetest.DelayedPub(1, "later", enginetest.MonthMs)
 		job.Partition = i % 2
 		req := p.Send(job)
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		_, err := p.Result(req)
-		MustSucceed(t, err)
+		enginetest.MustSucceed(t, err)
 	}
-	_, err := p.Client.Answer(t, p.Post(SettingsFrame("t", KeepOneSecond)))
-	MustSucceed(t, err)
+	_, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", enginetest.KeepOneSecond)))
+	enginetest.MustSucceed(t, err)
 	await.True(t, "the jobs have left their segments", func() bool {
-		return TimerStored(t, e, "t") == 2*jobsPerPartition
+		return enginetest.TimerStored(t, e, "t") == 2*jobsPerPartition
 	})
-	_, err = p.Client.Answer(t, p.Post(SettingsFrame("t", `{"retention_ms":3600000}`)))
-	MustSucceed(t, err)
+	_, err = p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_ms":3600000}`)))
+	enginetest.MustSucceed(t, err)
 	await.True(t, "the segments are removed", func() bool {
 		for _, s := range e.Control().Shards {
 			shard.Hooks(s).RequestSweep()
 		}
-		return !FirstSegmentExists(t, e.Control().Options.ShardDir(0), "1") && !FirstSegmentExists(t, e.Control().Options.ShardDir(1), "1")
+		return !enginetest.FirstSegmentExists(t, e.Control().Options.ShardDir(0), "1") && !enginetest.FirstSegmentExists(t, e.Control().Options.ShardDir(1), "1")
 	})
 	if keepsSegments {
 		publishTo(t, e, 1, 0, jobsPerPartition+1)
 		publishTo(t, e, 1, 1, jobsPerPartition+1)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	return o
 }
 
 // wantLosses starts a broker, and checks what it reports and logs.
-func wantLosses(t *testing.T, o Options, want ...coord.Loss) *Engine {
+func wantLosses(t *testing.T, o engine.Options, want ...coord.Loss) *engine.Engine {
 	t.Helper()
-	said := &LogLines{}
+	said := &enginetest.LogLines{}
 	o.Logger = slog.New(slog.NewTextHandler(said, nil))
-	e := MustOpen(t, o)
+	e := enginetest.MustOpen(t, o)
 	if got, logged := e.Losses(), said.Count("storage.messages_lost"); !slices.Equal(got, want) || logged != len(want) {
 		t.Errorf("the report is %v with %d events, want %v", got, logged, want)
 	}
@@ -84,17 +86,17 @@ func TestLosses_DelayedJobsOfALostShardAreReportedAtEveryStart(t *testing.T) {
 				t.Parallel()
 				o := intact
 				o.DataDir = filepath.Join(t.TempDir(), "data")
-				CopyTree(t, intact.DataDir, o.DataDir)
-				RemoveStamps(t, o.DataDir)
+				enginetest.CopyTree(t, intact.DataDir, o.DataDir)
+				enginetest.RemoveStamps(t, o.DataDir)
 				for _, dir := range c.gone {
-					RemoveAll(t, filepath.Join(o.DataDir, dir))
+					enginetest.RemoveAll(t, filepath.Join(o.DataDir, dir))
 				}
 				for range 2 {
 					e := wantLosses(t, o, c.want...)
 					for partition := range uint16(2) { // this commits after the record of the loss
 						publishTo(t, e, 1, partition, 0)
 					}
-					MustClose(t, e)
+					enginetest.MustClose(t, e)
 				}
 			})
 		}
@@ -103,11 +105,11 @@ func TestLosses_DelayedJobsOfALostShardAreReportedAtEveryStart(t *testing.T) {
 
 func TestLosses_MessagesThatOnlyACursorRemembersAreReported(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
 	publishFiveAckThree(t, e)
-	MustClose(t, e)
-	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
-	MustClose(t, wantLosses(t, o, coord.Loss{Topic: "orders", Before: 6}))
-	MustClose(t, wantLosses(t, o))
+	enginetest.MustClose(t, e)
+	enginetest.RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
+	enginetest.MustClose(t, wantLosses(t, o, coord.Loss{Topic: "orders", Before: 6}))
+	enginetest.MustClose(t, wantLosses(t, o))
 }

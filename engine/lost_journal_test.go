@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"context"
@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 )
 
 // The journal is moved away after several starts, as docs/operating/repair.md describes. Every later start serves
@@ -24,10 +26,10 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 		"both shards":              {2, []string{"journal", "shard-1/journal"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := SmallOptions(t.TempDir())
+			o := enginetest.SmallOptions(t.TempDir())
 			o.Shards = c.shards
-			e := MustOpen(t, o)
-			p := NewPeer(t, e)
+			e := enginetest.MustOpen(t, o)
+			p := enginetest.NewPeer(t, e)
 			topic := p.Declare("orders", 1).TopicID
 			p.PublishOne(topic, 9, 1)
 			p.PublishOne(topic, 9, 2)
@@ -42,17 +44,17 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 3 {
-				MustClose(t, e)
-				e = MustOpen(t, o)
+				enginetest.MustClose(t, e)
+				e = enginetest.MustOpen(t, o)
 			}
 			epoch := e.View().Epoch
-			MustClose(t, e)
+			enginetest.MustClose(t, e)
 			for _, dir := range c.gone {
-				RemoveAll(t, filepath.Join(o.DataDir, dir))
+				enginetest.RemoveAll(t, filepath.Join(o.DataDir, dir))
 			}
 
 			for i := range uint64(3) {
-				e = MustOpen(t, o)
+				e = enginetest.MustOpen(t, o)
 				if ok, state := e.Healthy(); !ok || state != "serving" {
 					t.Fatalf("start %d: %q", i, state)
 				}
@@ -60,18 +62,18 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 					t.Errorf("start %d has epoch %d, the one before had %d", i, got, epoch)
 				}
 				epoch = e.View().Epoch
-				p = NewPeer(t, e)
+				p = enginetest.NewPeer(t, e)
 				if d := p.Declare("orders", 1); d.TopicID != topic {
 					t.Errorf("start %d: the topic's id was %d and is %d", i, topic, d.TopicID)
 				}
 				if letters, err := p.Lookup("$dlq.billing"); err != nil {
 					t.Errorf("start %d: the dead-letter topic: %v", i, err)
-				} else if m := NewPeer(t, e).Subscribe("letters"+string(rune('a'+i)), letters.TopicID).Next(); m.Sequence != 1 {
+				} else if m := enginetest.NewPeer(t, e).Subscribe("letters"+string(rune('a'+i)), letters.TopicID).Next(); m.Sequence != 1 {
 					t.Errorf("start %d: the letter has sequence %d", i, m.Sequence)
 				}
 				p.Declare("new"+string(rune('a'+i)), 1)
 				publishTo(t, e, topic, 0, 4+i)
-				r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+				r = enginetest.NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
 				if m := r.Next(); m.Sequence != 3+i || m.Attempt != 1 {
 					t.Errorf("start %d: the group goes on with message %d, attempt %d", i, m.Sequence, m.Attempt)
 				} else if err := r.Ack(&m); err != nil {
@@ -86,7 +88,7 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 						t.Errorf("start %d: %+v", i, g)
 					}
 				}
-				MustClose(t, e)
+				enginetest.MustClose(t, e)
 			}
 		})
 	}
@@ -94,9 +96,9 @@ func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 
 // publishFiveAckThree publishes five messages, of which a group acknowledges three. It returns the topic and the
 // group's member.
-func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *Reader) {
+func publishFiveAckThree(t *testing.T, e *engine.Engine) (topic uint16, r *enginetest.Reader) {
 	t.Helper()
-	p := NewPeer(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic = p.Declare("orders", 1).TopicID
 	if _, err := p.PublishN(topic, 0, 5); err != nil {
 		t.Fatal(err)
@@ -115,20 +117,20 @@ func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *Reader) {
 // assigned again, and the group gets the new messages.
 func TestEngine_CursorBeyondPartitionEndIsRewound(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
 	topic, r := publishFiveAckThree(t, e)
 	m := r.Next()
 	if err := r.Reject(&m); err != nil {
 		t.Fatal(err)
 	}
-	MustClose(t, e)
-	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
+	enginetest.MustClose(t, e)
+	enginetest.RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(o.DataDir, "topics", "1"))
 
 	for i := range uint64(2) {
-		e = MustOpen(t, o)
+		e = enginetest.MustOpen(t, o)
 		publishTo(t, e, topic, 0, 1+i)
-		r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+		r = enginetest.NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
 		m := r.Next()
 		if m.Sequence != 1+i || string(m.Value) != "value" {
 			t.Errorf("start %d: got message %d, %.20q", i, m.Sequence, m.Value)
@@ -136,19 +138,19 @@ func TestEngine_CursorBeyondPartitionEndIsRewound(t *testing.T) {
 		if err := r.Ack(&m); err != nil {
 			t.Error(err)
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }
 
 // A cursor is not rewound for unreadable files: once they are restored, the group resumes where it was.
 func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
 	topic, r := publishFiveAckThree(t, e)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	dir, good := filepath.Join(o.DataDir, "topics", "1", "0"), t.TempDir()
-	CopyTree(t, dir, good)
+	enginetest.CopyTree(t, dir, good)
 	segment := filepath.Join(dir, "00000000000000000001.mqs")
 	b, err := os.ReadFile(segment)
 	if err != nil {
@@ -158,37 +160,37 @@ func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	if err := os.WriteFile(segment, b, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(dir, "checkpoint.mqc"))
+	enginetest.RemoveAll(t, filepath.Join(o.DataDir, "journal"), filepath.Join(dir, "checkpoint.mqc"))
 	for range 2 {
-		e = MustOpen(t, o)
+		e = enginetest.MustOpen(t, o)
 		publishRefused(t, e, topic, 0)
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 
-	RemoveAll(t, filepath.Join(o.DataDir, "journal"), dir)
-	CopyTree(t, good, dir)
-	e = MustOpen(t, o)
-	r = NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
+	enginetest.RemoveAll(t, filepath.Join(o.DataDir, "journal"), dir)
+	enginetest.CopyTree(t, good, dir)
+	e = enginetest.MustOpen(t, o)
+	r = enginetest.NewPeer(t, e).Rejoin("billing", topic, r.Sub.MemberID)
 	m := r.Next()
 	wantValue(t, &m, 4)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 }
 
 // TestEngine_RestoredMetadataOfALaterEpochIsServed moves the journal away while the metadata is quarantined, and puts
 // that back later: it knows of starts that nothing else has noted.
 func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
-	topic := NewPeer(t, e).Declare("orders", 1).TopicID
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
+	topic := enginetest.NewPeer(t, e).Declare("orders", 1).TopicID
 	publishTo(t, e, topic, 0, 1)
 	for range 5 {
-		MustClose(t, e)
-		e = MustOpen(t, o)
+		enginetest.MustClose(t, e)
+		e = enginetest.MustOpen(t, o)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	dir, good := filepath.Join(o.DataDir, "metadata"), t.TempDir()
-	CopyTree(t, dir, good)
+	enginetest.CopyTree(t, dir, good)
 	log := filepath.Join(dir, "mmml-00000000000000000001.log")
 	b, err := os.ReadFile(log)
 	if err != nil {
@@ -200,23 +202,23 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	}
 	for i := range 3 {
 		if i == 1 {
-			RemoveAll(t, filepath.Join(o.DataDir, "journal"))
+			enginetest.RemoveAll(t, filepath.Join(o.DataDir, "journal"))
 		}
-		e = MustOpen(t, o)
+		e = enginetest.MustOpen(t, o)
 		if ok, state := e.Healthy(); ok {
 			t.Fatalf("start %d: %q", i, state)
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
-	CopyTree(t, good, dir)
+	enginetest.CopyTree(t, good, dir)
 	for i := range uint64(3) {
-		e = MustOpen(t, o)
-		NewPeer(t, e).Declare("new"+string(rune('a'+i)), 1)
+		e = enginetest.MustOpen(t, o)
+		enginetest.NewPeer(t, e).Declare("new"+string(rune('a'+i)), 1)
 		publishTo(t, e, topic, 0, 2+i)
 		if ok, state := e.Healthy(); !ok || state != "serving" {
 			t.Fatalf("start %d with the metadata back: %q", i, state)
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }
 
@@ -224,15 +226,15 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 // published would be gone when the device is mounted again.
 func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards = 2
-	e := MustOpen(t, o)
+	e := enginetest.MustOpen(t, o)
 	topic, _ := publishFiveAckThree(t, e)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	dir := filepath.Join(o.DataDir, "shard-1")
-	RemoveAll(t, dir)
+	enginetest.RemoveAll(t, dir)
 	for range 2 {
-		if e, err := Open(o); err == nil {
+		if e, err := engine.Open(o); err == nil {
 			_ = e.Close(t.Context())
 			t.Fatal("it starts without the shard")
 		} else if !strings.Contains(err.Error(), dir+" is empty") {
@@ -245,7 +247,7 @@ func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	e = MustOpen(t, o)
+	e = enginetest.MustOpen(t, o)
 	publishTo(t, e, topic, 0, 0)
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -19,7 +21,7 @@ type mixedLog struct {
 
 func mixedValue(seq uint64) []byte { return bytes.Repeat(fmt.Append(nil, seq, ";"), int(seq%40)) }
 
-func (l *mixedLog) grow(p *Peer, rng *rand.Rand, records int) {
+func (l *mixedLog) grow(p *enginetest.Peer, rng *rand.Rand, records int) {
 	var reqs []uint64
 	for range records {
 		if rng.IntN(3) > 0 {
@@ -36,9 +38,9 @@ func (l *mixedLog) grow(p *Peer, rng *rand.Rand, records int) {
 		m.Batch = b.Finish(nil, []batch.Codec{batch.None, batch.Snappy, batch.Zstd}[rng.IntN(3)])
 		reqs = append(reqs, p.Client.NextRequest())
 		p.Ingress.PublishBatch(p.Client, reqs[len(reqs)-1], &m, nil)
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 	}
-	Flush(p.Ingress)
+	enginetest.Flush(p.Ingress)
 	for _, req := range reqs {
 		if _, err := p.Client.Answer(p.T, req); err != nil {
 			p.T.Fatal(err)
@@ -47,16 +49,16 @@ func (l *mixedLog) grow(p *Peer, rng *rand.Rand, records int) {
 }
 
 // openMixedLog returns a log whose first half is only on disk and whose second half is in memory.
-func openMixedLog(t *testing.T) (*Engine, *mixedLog) {
-	o, rng := SmallOptions(t.TempDir()), rand.New(rand.NewPCG(1, 1))
+func openMixedLog(t *testing.T) (*engine.Engine, *mixedLog) {
+	o, rng := enginetest.SmallOptions(t.TempDir()), rand.New(rand.NewPCG(1, 1))
 	o.SegmentMaxBytes = 64 << 10
-	e := MustOpen(t, o)
-	l := &mixedLog{topic: NewPeer(t, e).Declare("t", 1).TopicID}
-	l.grow(NewPeer(t, e), rng, 100)
-	MustClose(t, e)
-	e = MustOpen(t, o)
-	t.Cleanup(func() { MustClose(t, e) })
-	l.grow(NewPeer(t, e), rng, 100)
+	e := enginetest.MustOpen(t, o)
+	l := &mixedLog{topic: enginetest.NewPeer(t, e).Declare("t", 1).TopicID}
+	l.grow(enginetest.NewPeer(t, e), rng, 100)
+	enginetest.MustClose(t, e)
+	e = enginetest.MustOpen(t, o)
+	t.Cleanup(func() { enginetest.MustClose(t, e) })
+	l.grow(enginetest.NewPeer(t, e), rng, 100)
 	return e, l
 }
 
@@ -81,7 +83,7 @@ func scanMixed(t *testing.T, records []byte) (first, next uint64, cost int) {
 func TestMixedLog_Version1GetsEveryMessage(t *testing.T) {
 	t.Parallel()
 	e, l := openMixedLog(t)
-	r := NewPeer(t, e).Subscribe("g", l.topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", l.topic)
 	for seq := uint64(1); seq <= l.last; seq++ {
 		if m := r.Next(); m.Sequence != seq || m.ProducerSeq != seq || !bytes.Equal(m.Value, mixedValue(seq)) {
 			t.Fatalf("want message %d, got %+v", seq, m)
@@ -103,7 +105,7 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 			t.Parallel()
 			sub.Group, sub.TopicID, sub.Partition = []byte(name), l.topic, protocol.AnyPartition
 			sub.Flags |= protocol.SubFlagStream | protocol.SubFlagBatches
-			r := &Reader{Peer: NewPeer(t, e)}
+			r := &enginetest.Reader{Peer: enginetest.NewPeer(t, e)}
 			r.DecodeAnswer(r.Post(sub.AppendFrame(nil)), &r.Sub)
 			r.Heartbeats()
 			var credit protocol.CreditResult
@@ -138,7 +140,7 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 	t.Parallel()
 	e, l := openMixedLog(t)
-	r, rng := &Reader{Peer: NewPeer(t, e)}, rand.New(rand.NewPCG(2, 2))
+	r, rng := &enginetest.Reader{Peer: enginetest.NewPeer(t, e)}, rand.New(rand.NewPCG(2, 2))
 	check := func(m protocol.Fetch, want uint64, meanwhile func()) {
 		t.Helper()
 		m.TopicID, m.WaitMs = uint32(l.topic), 5000
@@ -159,7 +161,7 @@ func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 		check(protocol.Fetch{Position: from, MaxBytes: 1 << rng.IntN(22)}, from, func() {})
 	}
 	check(protocol.Fetch{Start: protocol.FetchFromTime, Position: 1, MaxBytes: 1}, 1, func() {})
-	check(protocol.Fetch{Position: l.last + 1, MaxBytes: 1}, l.last+1, func() { l.grow(NewPeer(t, e), rng, 1) })
+	check(protocol.Fetch{Position: l.last + 1, MaxBytes: 1}, l.last+1, func() { l.grow(enginetest.NewPeer(t, e), rng, 1) })
 
 	for _, m := range []protocol.Fetch{{Start: protocol.FetchFromEnd}, {Start: protocol.FetchFromTime, Position: 1 << 60}} {
 		m.TopicID = uint32(l.topic)

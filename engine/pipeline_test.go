@@ -1,8 +1,9 @@
-package engine
+package engine_test
 
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -10,9 +11,9 @@ import (
 // the seventh.
 func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	const last, bad = 100, 7
 	send := func(from int, spoil bool) (reqs []uint64) {
@@ -23,7 +24,7 @@ func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 			}
 			reqs = append(reqs, p.Send(m))
 		}
-		Flush(p.Ingress)
+		enginetest.Flush(p.Ingress)
 		return reqs
 	}
 	for i, req := range send(1, true) {
@@ -33,7 +34,7 @@ func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 			t.Errorf("publish %d: %+v, %v", n, res, err)
 		case n == bad && err == nil:
 			t.Errorf("publish %d, which is for no partition, got %+v", n, res)
-		case n > bad && ErrorCode(err) != protocol.CodeSeqGap:
+		case n > bad && enginetest.ErrorCode(err) != protocol.CodeSeqGap:
 			t.Errorf("publish %d: %+v, %v, want 0x0010", n, res, err)
 		}
 	}

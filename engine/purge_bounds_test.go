@@ -1,15 +1,16 @@
-package engine
+package engine_test
 
 import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // wantSequences requires the next deliveries to be a range, in any order: parcels are read later than segments.
-func wantSequences(t *testing.T, r *Reader, first, last uint64) {
+func wantSequences(t *testing.T, r *enginetest.Reader, first, last uint64) {
 	t.Helper()
 	seen := map[uint64]bool{}
 	for range last - first + 1 {
@@ -23,13 +24,13 @@ func wantSequences(t *testing.T, r *Reader, first, last uint64) {
 
 func TestEngine_PurgeCutsABatchUnlessItIsDelayed(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
-	p := NewPeer(t, e)
+	o := enginetest.SmallOptions(t.TempDir())
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	delayed := testBatch(topic, 11, 10)
-	delayed.Flags, delayed.DelayMs = protocol.PubFlagDelay, MonthMs
+	delayed.Flags, delayed.DelayMs = protocol.PubFlagDelay, enginetest.MonthMs
 	for _, m := range []*protocol.PubBatch{testBatch(topic, 1, 10), delayed} {
 		if _, err := p.PublishBatch(m); err != nil {
 			t.Fatal(err)
@@ -38,46 +39,46 @@ func TestEngine_PurgeCutsABatchUnlessItIsDelayed(t *testing.T) {
 	if messages, start := p.PurgeBefore(5); messages != 4 || start != 5 {
 		t.Fatalf("a purge before 5 removed %d messages, up to %d", messages, start)
 	}
-	wantSequences(t, NewPeer(t, e).Subscribe("early", topic), 5, 10)
+	wantSequences(t, enginetest.NewPeer(t, e).Subscribe("early", topic), 5, 10)
 	if messages, start := p.PurgeBefore(15); messages != 6 || start != 11 {
 		t.Fatalf("a purge before 15 removed %d messages, up to %d", messages, start)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	setTrueTime(t, &o, 31*24*time.Hour)
-	e = MustOpen(t, o)
-	wantSequences(t, NewPeer(t, e).Subscribe("late", topic), 11, 20)
+	e = enginetest.MustOpen(t, o)
+	wantSequences(t, enginetest.NewPeer(t, e).Subscribe("late", topic), 11, 20)
 }
 
 func TestEngine_PurgeRemovesOnlyTheParcelsBelowItsBound(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
-	if _, err := p.Client.Answer(t, p.Post(SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
+	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
 		t.Fatal(err)
 	}
 	for range 40 {
-		req := p.Send(DelayedPub(topic, string(make([]byte, 50<<10)), MonthMs))
-		Flush(p.Ingress)
+		req := p.Send(enginetest.DelayedPub(topic, string(make([]byte, 50<<10)), enginetest.MonthMs))
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
 	}
 	await.True(t, "the messages are copied", func() bool {
-		return TimerStored(t, e, "t") >= 30
+		return enginetest.TimerStored(t, e, "t") >= 30
 	})
-	if _, err := p.Client.Answer(t, p.Post(SettingsFrame("t", `{}`))); err != nil {
+	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{}`))); err != nil {
 		t.Fatal(err)
 	}
 	removed, _ := p.PurgeBefore(13)
 	if removed > 12 || removed < 7 { // a parcel has up to six
 		t.Fatalf("a purge before 13 removed %d messages", removed)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	setTrueTime(t, &o, 31*24*time.Hour)
-	e = MustOpen(t, o)
-	wantSequences(t, NewPeer(t, e).Subscribe("g", topic), removed+1, 40)
+	e = enginetest.MustOpen(t, o)
+	wantSequences(t, enginetest.NewPeer(t, e).Subscribe("g", topic), removed+1, 40)
 }

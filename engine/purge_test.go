@@ -1,16 +1,17 @@
-package engine
+package engine_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func mustPurge(t *testing.T, p *Peer, topic string) uint64 {
+func mustPurge(t *testing.T, p *enginetest.Peer, topic string) uint64 {
 	t.Helper()
 	var result protocol.PurgeResult
 	p.DecodeAnswer(p.Post((&protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagPurge}).AppendFrame(nil)), &result)
@@ -19,11 +20,11 @@ func mustPurge(t *testing.T, p *Peer, topic string) uint64 {
 
 func TestEngine_PurgeEndsMessagesThatAreWithAConsumer(t *testing.T) {
 	t.Parallel()
-	e := MustOpen(t, SmallOptions(t.TempDir()))
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, enginetest.SmallOptions(t.TempDir()))
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
-	r := NewPeer(t, e).Subscribe("g", topic)
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
 	if _, err := p.PublishN(topic, 0, 2); err != nil {
 		t.Fatal(err)
 	}
@@ -51,47 +52,47 @@ func TestEngine_PurgeEndsMessagesThatAreWithAConsumer(t *testing.T) {
 
 func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	settings := func(json string) {
 		t.Helper()
-		if _, err := p.Client.Answer(t, p.Post(SettingsFrame("t", json))); err != nil {
+		if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", json))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	settings(`{"retention_bytes":1}`)
 	for range 40 {
-		req := p.Send(DelayedPub(topic, string(make([]byte, 50<<10)), MonthMs))
-		Flush(p.Ingress)
+		req := p.Send(enginetest.DelayedPub(topic, string(make([]byte, 50<<10)), enginetest.MonthMs))
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
 	}
-	await.True(t, "the messages are copied", func() bool { return TimerStored(t, e, "t") >= 30 })
+	await.True(t, "the messages are copied", func() bool { return enginetest.TimerStored(t, e, "t") >= 30 })
 	settings(`{}`)
-	MustClose(t, e) // so that no trim is under way
-	e = MustOpen(t, o)
-	if n := mustPurge(t, NewPeer(t, e), "t"); n != 40 {
+	enginetest.MustClose(t, e) // so that no trim is under way
+	e = enginetest.MustOpen(t, o)
+	if n := mustPurge(t, enginetest.NewPeer(t, e), "t"); n != 40 {
 		t.Errorf("purged %d messages, want 40", n)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	setTrueTime(t, &o, 31*24*time.Hour)
-	e = MustOpen(t, o)
-	if n := TimerStored(t, e, "t"); n != 0 {
+	e = enginetest.MustOpen(t, o)
+	if n := enginetest.TimerStored(t, e, "t"); n != 0 {
 		t.Errorf("%d delayed messages are back after a restart", n)
 	}
 	await.True(t, "no segment is left", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return SegmentBytes(t, o) == 0
+		return enginetest.SegmentBytes(t, o) == 0
 	})
-	if _, err := NewPeer(t, e).PublishN(topic, 0, 1); err != nil {
+	if _, err := enginetest.NewPeer(t, e).PublishN(topic, 0, 1); err != nil {
 		t.Fatal(err)
 	}
-	if m := NewPeer(t, e).Subscribe("g", topic).Next(); m.Sequence != 41 {
+	if m := enginetest.NewPeer(t, e).Subscribe("g", topic).Next(); m.Sequence != 41 {
 		t.Errorf("got sequence %d, want 41", m.Sequence)
 	}
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -8,15 +8,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.TopicIDs = 2, 2
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	for i := range 4 {
 		name := fmt.Sprint("old-", i)
 		p.FillNew(name, 5)
@@ -26,7 +28,7 @@ func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 	if _, err := p.DeclareWithRetry(protocol.Declare{Topic: []byte("c")}); !errors.Is(err, protocol.CodeQuotaExceeded) {
 		t.Errorf("creating a topic while every id is live: %v", err)
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 
 	for _, lost := range []string{"", "journal/*/*.mmck", "journal/*/dedup.mmdd", "journal/*"} {
 		t.Run("without "+lost, func(t *testing.T) {
@@ -43,12 +45,12 @@ func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 				}
 				os.Remove(filepath.Join(copied.DataDir, shard, "journal")) // if it is empty
 			}
-			e := MustOpen(t, copied)
-			defer MustClose(t, e)
+			e := enginetest.MustOpen(t, copied)
+			defer enginetest.MustClose(t, e)
 			for name, id := range ids {
-				p := NewPeer(t, e)
+				p := enginetest.NewPeer(t, e)
 				req := p.Send(protocol.Pub{TopicID: id, Value: []byte(name)})
-				Flush(p.Ingress)
+				enginetest.Flush(p.Ingress)
 				if res, err := p.Result(req); err != nil || res.Sequence != 3 {
 					t.Fatalf("publish to %s: %+v, %v", name, res, err)
 				}
@@ -65,18 +67,18 @@ func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 
 func TestRecycle_WaitsForFinalize(t *testing.T) {
 	t.Parallel()
-	old := SmallOptions(t.TempDir())
+	old := enginetest.SmallOptions(t.TempDir())
 	old.TopicIDs, old.MaxFeatureLevel = 1, 1
-	e := MustOpen(t, old)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, old)
+	p := enginetest.NewPeer(t, e)
 	p.FillNew("old", 3)
 	p.RemoveTopic("old")
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 
 	upgraded := old
 	upgraded.MaxFeatureLevel = 0
-	e = MustOpen(t, upgraded)
-	p = NewPeer(t, e)
+	e = enginetest.MustOpen(t, upgraded)
+	p = enginetest.NewPeer(t, e)
 	if _, err := p.DeclareWithRetry(protocol.Declare{Topic: []byte("new")}); err == nil || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
 		t.Errorf("before finalize: %v", err)
 	}
@@ -84,8 +86,8 @@ func TestRecycle_WaitsForFinalize(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.FillNew("new", 1)
-	MustClose(t, e)
-	if _, err := Open(old); err == nil || !strings.Contains(err.Error(), "supports levels up to 1") {
+	enginetest.MustClose(t, e)
+	if _, err := engine.Open(old); err == nil || !strings.Contains(err.Error(), "supports levels up to 1") {
 		t.Errorf("an older binary after finalize: %v", err)
 	}
 }

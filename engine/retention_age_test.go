@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"os"
@@ -6,15 +6,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // setTrueTime makes a stopped broker believe that its clock is right, however far it is shifted, and forget its steps.
-func setTrueTime(t *testing.T, o *Options, shift time.Duration) {
+func setTrueTime(t *testing.T, o *engine.Options, shift time.Duration) {
 	t.Helper()
-	o.Clock = ClockAhead(shift)
-	if err := os.RemoveAll(filepath.Join(o.DataDir, ClockFileName)); err != nil {
+	o.Clock = enginetest.ClockAhead(shift)
+	if err := os.RemoveAll(filepath.Join(o.DataDir, engine.ClockFileName)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -29,19 +31,19 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 	}{"age, level 1": {age, false}, "size, level 1": {size, false}, "age": {age, true}, "size": {size, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := SmallOptions(t.TempDir())
+			o := enginetest.SmallOptions(t.TempDir())
 			o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
 			if !tc.copied {
 				o.MaxFeatureLevel = 1
 			}
-			e := MustOpen(t, o)
-			defer func() { MustClose(t, e) }()
-			p := NewPeer(t, e)
+			e := enginetest.MustOpen(t, o)
+			defer func() { enginetest.MustClose(t, e) }()
+			p := enginetest.NewPeer(t, e)
 			restartAt := func(shift time.Duration) {
-				MustClose(t, e)
+				enginetest.MustClose(t, e)
 				setTrueTime(t, &o, shift)
-				e = MustOpen(t, o)
-				p = NewPeer(t, e)
+				e = enginetest.MustOpen(t, o)
+				p = enginetest.NewPeer(t, e)
 			}
 			must := func(_ any, err error) {
 				t.Helper()
@@ -55,7 +57,7 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 				for i := 0; i < before+after; i += 100 {
 					if i == before {
 						req := p.Send(protocol.Pub{TopicID: ids[topic], Value: []byte("delayed"), Flags: protocol.PubFlagDelay, DelayMs: 10 * 3_600_000})
-						Flush(p.Ingress)
+						enginetest.Flush(p.Ingress)
 						must(p.Result(req))
 					}
 					must(p.PublishN(ids[topic], i, 100))
@@ -65,17 +67,17 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 			restartAt(5 * time.Hour)
 			for topic := range ids {
 				req := p.Client.NextRequest()
-				p.Ingress.Request(p.Client, req, protocol.OpDeclare, PayloadOf(SettingsFrame(topic, `{`+tc.limit+`,"retention_unread":"`+topic+`"}`)))
-				Flush(p.Ingress)
+				p.Ingress.Request(p.Client, req, protocol.OpDeclare, enginetest.PayloadOf(enginetest.SettingsFrame(topic, `{`+tc.limit+`,"retention_unread":"`+topic+`"}`)))
+				enginetest.Flush(p.Ingress)
 				must(p.Client.Answer(t, req))
 			}
 			await.True(t, "retention trims both topics", func() bool {
-				return OldestRetained(t, e, "keep") > 1 && OldestRetained(t, e, "delete") > before+1
+				return enginetest.OldestRetained(t, e, "keep") > 1 && enginetest.OldestRetained(t, e, "delete") > before+1
 			})
 			if tc.copied {
-				await.True(t, "the message is copied", func() bool { return TimerStored(t, e, "keep") == 1 })
+				await.True(t, "the message is copied", func() bool { return enginetest.TimerStored(t, e, "keep") == 1 })
 			}
-			first := OldestRetained(t, e, "keep")
+			first := enginetest.OldestRetained(t, e, "keep")
 			if first > before+1 && !tc.copied {
 				t.Fatalf("the topic begins at %d: delayed message %d was removed before it was due", first, before+1)
 			}

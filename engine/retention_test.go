@@ -1,10 +1,11 @@
-package engine
+package engine_test
 
 import (
 	"encoding/binary"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -14,17 +15,17 @@ import (
 // and messages that a group has yet to read are kept.
 func TestEngine_EnforcesRetentionBytes(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
 	set := func(settings string) {
 		t.Helper()
 		req := p.Client.NextRequest()
 		d := protocol.Declare{Topic: []byte("t"), Flags: protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate, Settings: []byte(settings)}
-		p.Ingress.Request(p.Client, req, protocol.OpDeclare, PayloadOf(d.AppendFrame(nil)))
-		Flush(p.Ingress)
+		p.Ingress.Request(p.Client, req, protocol.OpDeclare, enginetest.PayloadOf(d.AppendFrame(nil)))
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Client.Answer(t, req); err != nil {
 			t.Fatal(err)
 		}
@@ -43,7 +44,7 @@ func TestEngine_EnforcesRetentionBytes(t *testing.T) {
 	const kept = 1 << 20
 	set(`{"retention_bytes":1048576}`)
 	publish(8000)
-	await.True(t, "all is kept, as a group has acknowledged nothing", func() bool { return SegmentBytes(t, o) > 9<<20 })
+	await.True(t, "all is kept, as a group has acknowledged nothing", func() bool { return enginetest.SegmentBytes(t, o) > 9<<20 })
 	if first.Sequence != 1 {
 		t.Fatalf("the first message is %d", first.Sequence)
 	}
@@ -51,13 +52,13 @@ func TestEngine_EnforcesRetentionBytes(t *testing.T) {
 	set(`{"retention_bytes":1048576,"retention_unread":"delete"}`)
 	await.True(t, "what is beyond the limit goes", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return SegmentBytes(t, o) < 3*kept
+		return enginetest.SegmentBytes(t, o) < 3*kept
 	})
 	publish(100)
-	MustClose(t, e)
-	e = MustOpen(t, o)
-	defer MustClose(t, e)
-	p = NewPeer(t, e)
+	enginetest.MustClose(t, e)
+	e = enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p = enginetest.NewPeer(t, e)
 	fresh := p.Subscribe("fresh", topic)
 	m := fresh.Next()
 	if left := (published - int(m.Sequence) + 1) * 1024; m.Sequence == 1 || left < kept*9/10 || left > 4*kept {

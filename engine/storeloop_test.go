@@ -1,18 +1,19 @@
-package engine
+package engine_test
 
 import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 )
 
 // A sweep that frees no journal space also ends urgent writeback, while publishers are still waiting.
 func TestStoreLoop_IsNotifiedOfAFullJournalAfterEachSweep(t *testing.T) {
 	t.Parallel()
-	at := &SimClock{}
+	at := &enginetest.SimClock{}
 	w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
-	defer MustClose(t, w.e)
+	defer enginetest.MustClose(t, w.e)
 	l := shard.Hooks(w.e.Control().Shards[0])
 	for i := range 5 { // there is nothing to free but at first
 		l.ReportJournalFull()

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,11 +16,11 @@ import (
 func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	t.Parallel()
 	const published = 30_000 // of 1 KiB
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.RetentionEvery = 20 * time.Millisecond
-	e := MustOpen(t, o)
-	defer func() { MustClose(t, e) }()
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer func() { enginetest.MustClose(t, e) }()
+	p := enginetest.NewPeer(t, e)
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -34,10 +35,10 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 		})
 	}
 	topic := p.Declare("t", 1).TopicID
-	must(p.Client.Answer(t, p.Post(SettingsFrame("t", `{"retention_bytes":2097152}`))))
-	r := NewPeer(t, e).Subscribe("g", topic)
-	req := p.Send(DelayedPub(topic, "in a month", MonthMs))
-	Flush(p.Ingress)
+	must(p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_bytes":2097152}`))))
+	r := enginetest.NewPeer(t, e).Subscribe("g", topic)
+	req := p.Send(enginetest.DelayedPub(topic, "in a month", enginetest.MonthMs))
+	enginetest.Flush(p.Ingress)
 	must(p.Result(req))
 	for i := 0; i < published; i += 100 {
 		must(p.PublishN(topic, i, 100))
@@ -51,7 +52,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 		}
 		must(r.Client.Answer(t, r.Post(ack.AppendFrame(nil))))
 	}
-	sweepUntil("about 4 MiB are kept", func() bool { return SegmentBytes(t, o) <= 4<<20 })
+	sweepUntil("about 4 MiB are kept", func() bool { return enginetest.SegmentBytes(t, o) <= 4<<20 })
 	s, err := e.Stats(t.Context(), coord.Everything)
 	must(nil, err)
 	if g := s.Coord.Groups[0]; g.Lag != published+1 || g.Parts[0].AckFloor != 0 || g.Delayed != 1 || g.Due != 0 || g.Dropped != 0 {
@@ -71,50 +72,50 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	}
 
 	// A group that is created now gets it too, and the dead letter has its contents.
-	late := NewPeer(t, e).Subscribe("late", topic)
-	MustClose(t, e)
+	late := enginetest.NewPeer(t, e).Subscribe("late", topic)
+	enginetest.MustClose(t, e)
 	setTrueTime(t, &o, 31*24*time.Hour)
-	e = MustOpen(t, o)
-	r = NewPeer(t, e).Rejoin("g", topic, r.Sub.MemberID)
+	e = enginetest.MustOpen(t, o)
+	r = enginetest.NewPeer(t, e).Rejoin("g", topic, r.Sub.MemberID)
 	m := r.Next()
 	if string(m.Value) != "in a month" || m.Sequence != 1 || m.Attempt != 1 {
 		t.Fatalf("got %q at %d, attempt %d", m.Value, m.Sequence, m.Attempt)
 	}
 	must(nil, r.Reject(&m))
-	p = NewPeer(t, e)
+	p = enginetest.NewPeer(t, e)
 	letters, err := p.Lookup("$dlq.g")
 	must(nil, err)
 	p.Subscribe("operator", letters.TopicID).WantDeadLetter(&protocol.Pub{TopicID: topic, Value: m.Value}, 1)
-	late = NewPeer(t, e).Rejoin("late", topic, late.Sub.MemberID)
+	late = enginetest.NewPeer(t, e).Rejoin("late", topic, late.Sub.MemberID)
 	for m = late.Next(); m.Sequence != 1; m = late.Next() {
 		must(nil, late.Ack(&m))
 	}
 	must(nil, late.Ack(&m))
-	sweepUntil("the timer store is emptied", func() bool { return TimerStored(t, e, "t") == 0 })
+	sweepUntil("the timer store is emptied", func() bool { return enginetest.TimerStored(t, e, "t") == 0 })
 }
 
 func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-	e := MustOpen(t, o)
-	defer MustClose(t, e)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	defer enginetest.MustClose(t, e)
+	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
-	if _, err := p.Client.Answer(t, p.Post(SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
+	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
 		t.Fatal(err)
 	}
 	for range 40 {
-		req := p.Send(DelayedPub(topic, string(make([]byte, 50<<10)), MonthMs))
-		Flush(p.Ingress)
+		req := p.Send(enginetest.DelayedPub(topic, string(make([]byte, 50<<10)), enginetest.MonthMs))
+		enginetest.Flush(p.Ingress)
 		if _, err := p.Result(req); err != nil {
 			t.Fatal(err)
 		}
 	}
-	await.True(t, "the messages are copied", func() bool { return TimerStored(t, e, "t") >= 30 })
+	await.True(t, "the messages are copied", func() bool { return enginetest.TimerStored(t, e, "t") >= 30 })
 	p.RemoveTopic("t")
 	await.True(t, "no segment is left", func() bool {
 		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return SegmentBytes(t, o) == 0
+		return enginetest.SegmentBytes(t, o) == 0
 	})
 }

@@ -1,35 +1,38 @@
-package engine
+package engine_test
 
 import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 )
 
 func TestTrims_ATrimThatOutlivesItsPlanHidesNothing(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.RetentionEvery = 1, 30*time.Millisecond
-	x := TrimmedTopic{T: t, Engine: MustOpen(t, o)}
-	x.Configure(CompactLater)
-	x.Publish(0, TrimmedKeys)
-	MustClose(t, x.Engine)
+	x := enginetest.TrimmedTopic{T: t, Engine: enginetest.MustOpen(t, o)}
+	x.Configure(enginetest.CompactLater)
+	x.Publish(0, enginetest.TrimmedKeys)
+	enginetest.MustClose(t, x.Engine)
 	before := filepath.Join(t.TempDir(), "data")
-	CopyTree(t, o.DataDir, before)
-	x.Engine = MustOpen(t, o)
-	x.Configure(CompactNow)
-	x.AwaitCompacted(TrimmedKeys)
+	enginetest.CopyTree(t, o.DataDir, before)
+	x.Engine = enginetest.MustOpen(t, o)
+	x.Configure(enginetest.CompactNow)
+	x.AwaitCompacted(enginetest.TrimmedKeys)
 	x.Configure(`{"compact":false}`)
-	MustClose(t, x.Engine)
+	enginetest.MustClose(t, x.Engine)
 
 	// Only the metadata has reached its files.
-	RemoveAll(t, filepath.Join(before, JournalDirName), filepath.Join(before, "metadata"))
-	CopyTree(t, filepath.Join(o.DataDir, "metadata"), filepath.Join(before, "metadata"))
+	enginetest.RemoveAll(t, filepath.Join(before, engine.JournalDirName), filepath.Join(before, "metadata"))
+	enginetest.CopyTree(t, filepath.Join(o.DataDir, "metadata"), filepath.Join(before, "metadata"))
 	o.DataDir = before
 	for life := range 2 {
-		x.Engine = MustOpen(t, o)
-		x.WantKeys(TrimmedKeys + life)
-		x.Publish(TrimmedKeys, TrimmedKeys+1)
-		MustClose(t, x.Engine)
+		x.Engine = enginetest.MustOpen(t, o)
+		x.WantKeys(enginetest.TrimmedKeys + life)
+		x.Publish(enginetest.TrimmedKeys, enginetest.TrimmedKeys+1)
+		enginetest.MustClose(t, x.Engine)
 	}
 }

@@ -1,41 +1,43 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 )
 
 func TestOrphans_TheNextTopicDoesNotInheritTheMessagesOfAReusedID(t *testing.T) {
 	t.Parallel()
-	o := SmallOptions(t.TempDir())
+	o := enginetest.SmallOptions(t.TempDir())
 	o.Shards, o.TopicIDs = 2, 2
-	e := MustOpen(t, o)
-	p := NewPeer(t, e)
+	e := enginetest.MustOpen(t, o)
+	p := enginetest.NewPeer(t, e)
 	p.FillNew("a", 1)
 	p.FillNew("b", 1)
 	p.RemoveTopic("a")
 	for range 2 { // the second change is proposed in a later turn than the release of id 1
-		if _, err := p.Client.Answer(t, p.Post(SettingsFrame("b", `{}`))); err != nil {
+		if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("b", `{}`))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	MustClose(t, e)
+	enginetest.MustClose(t, e)
 	saved := filepath.Join(t.TempDir(), "data")
-	CopyTree(t, o.DataDir, saved)
+	enginetest.CopyTree(t, o.DataDir, saved)
 
-	e = MustOpen(t, o)
-	if id := NewPeer(t, e).FillNew("lost", 3); id != 1 {
+	e = enginetest.MustOpen(t, o)
+	if id := enginetest.NewPeer(t, e).FillNew("lost", 3); id != 1 {
 		t.Fatalf("the topic has id %d", id)
 	}
-	MustClose(t, e)
-	RemoveAll(t, filepath.Join(saved, "shard-1")) // only shard 0 goes back to before the topic
-	CopyTree(t, filepath.Join(o.DataDir, "shard-1"), filepath.Join(saved, "shard-1"))
-	RemoveStamps(t, saved) // an operator accepts the mixture
+	enginetest.MustClose(t, e)
+	enginetest.RemoveAll(t, filepath.Join(saved, "shard-1")) // only shard 0 goes back to before the topic
+	enginetest.CopyTree(t, filepath.Join(o.DataDir, "shard-1"), filepath.Join(saved, "shard-1"))
+	enginetest.RemoveStamps(t, saved) // an operator accepts the mixture
 	o.DataDir = saved
 	for life := range uint64(2) {
-		e = MustOpen(t, o)
-		p = NewPeer(t, e)
+		e = enginetest.MustOpen(t, o)
+		p = enginetest.NewPeer(t, e)
 		p.RemoveTopic("b")
 		if id := p.FillNew("next", 1-life); id != 2 {
 			t.Fatalf("the next topic has id %d", id)
@@ -49,6 +51,6 @@ func TestOrphans_TheNextTopicDoesNotInheritTheMessagesOfAReusedID(t *testing.T) 
 				t.Fatalf("the recovered topic has %q at %d", m.Value, m.Sequence)
 			}
 		}
-		MustClose(t, e)
+		enginetest.MustClose(t, e)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 )
 
-// Broker is an *engine.Engine or an *engine.Node.
+// Broker is an *engine.Engine or an *cluster.Node.
 type Broker interface{ View() engine.View }
 
 // Node is a broker as Kafka clients see it.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/serial"
@@ -310,7 +310,7 @@ func (s *session) Shut(protocol.ErrorCode, protocol.Op, string) {
 }
 
 var _ coord.Client = (*session)(nil)
-var _ intake = (*engine.NodeIngress)(nil)
+var _ intake = (*cluster.NodeIngress)(nil)
 
 // leaderOf returns the node that an error names as the leader, 0 if none.
 func leaderOf(err error) replica.NodeID {

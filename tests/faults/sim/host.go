@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -26,7 +27,7 @@ type host struct {
 	w    *world
 	id   replica.NodeID
 	disk *simdisk.Disk
-	node *engine.Node // nil while the process is down
+	node *cluster.Node // nil while the process is down
 	// standalone is the process of a host without peers, whose node is always nil; see standalone.go.
 	standalone *engine.Engine
 	// life numbers the processes; what a dead one had under way is dropped.
@@ -241,12 +242,12 @@ func (h *host) start() {
 		h.setLease(h.w.drawLease())
 	}
 	random := rand.New(rand.NewPCG(h.w.rng.Uint64(), uint64(h.id)))
-	no := engine.NodeOptions{
+	no := cluster.NodeOptions{
 		Engine: o, Self: h.id, Rank: int(h.id) - 1, Peers: link{h.w.net, h}, Random: random.Uint64, HistoryBytes: 64 << 10,
 		OffloadBytes: 1, Lease: h.lease,
 	}
 	for _, other := range h.w.hosts {
-		no.Nodes = append(no.Nodes, engine.NodeInfo{ID: other.id, ClientAddr: fmt.Sprint(other.id)})
+		no.Nodes = append(no.Nodes, cluster.NodeInfo{ID: other.id, ClientAddr: fmt.Sprint(other.id)})
 	}
 	if h.alone {
 		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
@@ -255,7 +256,7 @@ func (h *host) start() {
 	h.disk.OnStep(h.beforeDiskOp)
 	h.lookAtLateWrites()
 	h.lookAtTrash()
-	n, err := engine.OpenNode(no)
+	n, err := cluster.OpenNode(no)
 	h.refusal = err
 	if err != nil {
 		h.w.note("node %d can't start: %v", h.id, err)

@@ -263,7 +263,7 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 	})
 }
 
-// Clock implements engine.ClockPeers. As over TCP, a report is not lost, and no later message overtakes it.
+// Clock implements cluster.ClockPeers. As over TCP, a report is not lost, and no later message overtakes it.
 func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
 	n, w := l.n, l.n.w
 	c := n.conn(l.h.id, to, controlConn)

@@ -101,10 +101,12 @@ var allowed = map[string]string{
 	"engine/shard/split": "wal engine/coord engine/shard/dedupsnap engine/delivery/ledger engine/coord/metadata engine/port " +
 		"engine/delivery/compact engine/delivery engine/delivery/timerstore engine/shard/trim " +
 		"engine/txn engine/txn/txnrange",
-	"engine": "ring wal engine/internal/mpsc engine/cluster/replica engine/cluster/peerwire engine/shard/dedupsnap engine/coord " +
-		"engine/shard/incarnation engine/shard/producer engine/port engine/shard " +
-		"engine/delivery/logread engine/internal/runloop engine/delivery engine/txn/txnrange " +
-		"engine/delivery/jobs engine/shard/split",
+	"engine": "ring wal engine/cluster/replica engine/coord engine/delivery engine/delivery/jobs " +
+		"engine/delivery/logread engine/internal/runloop engine/port engine/shard engine/shard/dedupsnap " +
+		"engine/shard/producer engine/shard/split engine/txn/txnrange",
+	"engine/cluster": "ring wal engine engine/cluster/peerwire engine/cluster/replica engine/coord engine/delivery " +
+		"engine/internal/mpsc engine/internal/runloop engine/port engine/shard engine/shard/incarnation",
+	"engine/internal/enginetest": "ring wal engine engine/coord engine/deadletter engine/shard",
 
 	"net/internal/portpause":        "",
 	"net/internal/workqueue":        "",
@@ -131,8 +133,8 @@ var allowed = map[string]string{
 	"cmd/internal/cli":               "cmd/internal/exit",
 	"cmd/mortarctl/internal/control": "client internal/clientkit/spread",
 	"cmd/mortard/internal/host":      "cmd/mortard/internal/config",
-	"cmd/mortard/internal/health": "engine engine/coord engine/cluster/replica net/admin net/peer cmd/internal/logqueue " +
-		"cmd/mortard/internal/config",
+	"cmd/mortard/internal/health": "engine engine/cluster engine/coord engine/cluster/replica net/admin net/peer " +
+		"cmd/internal/logqueue cmd/mortard/internal/config",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup cmd/internal/cli cmd/internal/memlimit",
 	"cmd/mortarmq/internal/restore":  "wal engine engine/delivery/ledger engine/coord/metadata engine/cluster/replica",
@@ -251,6 +253,7 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"client/internal/link", "wal"},
 		{"wal", "engine/delivery/ledger"},
 		{"engine", "net/peer"},
+		{"engine", "engine/cluster"},
 		{"engine/port", "engine/delivery"},
 		{"engine/txn", "engine/delivery"},
 		{"engine/delivery/jobs", "engine/delivery"},

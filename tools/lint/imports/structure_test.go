@@ -94,7 +94,7 @@ const public = `
 	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk
 	net/admin net/kafka net/native net/peer
 	net/gateway net/gateway/console net/gateway/httpapi net/gateway/rocketmq net/gateway/sharequeue
-	engine engine/deadletter engine/port engine/txn engine/txn/txnrange
+	engine engine/cluster engine/deadletter engine/port engine/txn engine/txn/txnrange
 	engine/cluster/peerwire engine/cluster/replica
 	engine/coord engine/coord/group engine/coord/metadata
 	engine/delivery engine/delivery/compact engine/delivery/dlq engine/delivery/jobs engine/delivery/ledger

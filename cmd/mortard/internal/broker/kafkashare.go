@@ -22,7 +22,7 @@ func (b *broker) dialForShareGroup(
 		goclient.WithBackoff(50*time.Millisecond, time.Second), goclient.WithLogger(nil), b.source.withLocalLeaders())...)
 }
 
-// recallShareWorkers implements engine.NodeOptions.PrepareTransfer.
+// recallShareWorkers implements cluster.NodeOptions.PrepareTransfer.
 func (s *source) recallShareWorkers() error {
 	if srv := s.kafka.Load(); srv != nil {
 		return srv.PrepareTransfer()

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/port"
@@ -31,7 +31,7 @@ const maxBulkQueueBytes = 8 << 20
 
 // node is this broker's part in a cluster: the node, and the transport that connects it to the others.
 type node struct {
-	*engine.Node
+	*cluster.Node
 	id        replica.NodeID
 	transport *peer.Transport
 	rules     rulesDigest
@@ -67,7 +67,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		return nil, err
 	}
 	stops.peers = t
-	o := engine.NodeOptions{
+	o := cluster.NodeOptions{
 		Engine: s.memory.engineOptions(c), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
@@ -75,7 +75,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		PrepareTransfer: s.recallShareWorkers,
 	}
 	o.Engine.FixedCountUser, o.Engine.Latency = s.fixedCountUser, s.diagnostics.latency
-	n, err := engine.OpenNode(o)
+	n, err := cluster.OpenNode(o)
 	if err != nil {
 		return nil, openError(c, err)
 	}
@@ -109,12 +109,12 @@ func (n *node) Close(ctx context.Context) error {
 
 // inbound hands what the transport delivers to the node. Nothing comes before the node is there: the transport starts
 // later.
-type inbound struct{ node atomic.Pointer[engine.Node] }
+type inbound struct{ node atomic.Pointer[cluster.Node] }
 
 func (in *inbound) identity() peer.Identity {
-	cluster, logs := in.node.Load().Identity()
+	id, logs := in.node.Load().Identity()
 	own := in.node.Load().FeatureLevels()[0]
-	return peer.Identity{Cluster: cluster, Logs: uint16(logs), Level: uint8(own.Persisted), MaxLevel: uint8(own.Supported)}
+	return peer.Identity{Cluster: id, Logs: uint16(logs), Level: uint8(own.Persisted), MaxLevel: uint8(own.Supported)}
 }
 
 // Connected implements peer.Handler, as the methods below do.

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/net/peer"
@@ -267,9 +267,9 @@ func (c *Config) checkTimeouts() []error {
 }
 
 // NodeInfos returns the nodes as the engine advertises them.
-func (c *Config) NodeInfos() (nodes []engine.NodeInfo) {
+func (c *Config) NodeInfos() (nodes []cluster.NodeInfo) {
 	for _, p := range c.Peers {
-		nodes = append(nodes, engine.NodeInfo{ID: ReplicaID(p.NodeID), ClientAddr: p.ClientAddr})
+		nodes = append(nodes, cluster.NodeInfo{ID: ReplicaID(p.NodeID), ClientAddr: p.ClientAddr})
 	}
 	return nodes
 }

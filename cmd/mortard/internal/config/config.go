@@ -18,6 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/native"
@@ -167,7 +168,7 @@ func Default() Config {
 		FollowerSoftGapMs:       replica.DefaultSoftGap.Milliseconds(),
 		FollowerSoftGapBytes:    replica.DefaultSoftGapBytes,
 		FollowerHardGapMs:       replica.DefaultHardGap.Milliseconds(),
-		FollowerOffloadBytes:    engine.DefaultOffloadBytes,
+		FollowerOffloadBytes:    cluster.DefaultOffloadBytes,
 		IOBackend:               e.IOBackend,
 		EventLoops:              thisHost.eventLoops(false),
 		KafkaSendfile:           Auto,

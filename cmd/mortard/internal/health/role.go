@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
@@ -28,7 +29,7 @@ func fullDevices(e engine.Health) []string {
 }
 
 // NodeWithoutEngine reports on a cluster node whose data is not open. missing describes the nodes without a connection.
-func NodeWithoutEngine(st *engine.NodeStatus, missing []string) Report {
+func NodeWithoutEngine(st *cluster.NodeStatus, missing []string) Report {
 	switch {
 	case st.Failed:
 		return Report{State: "this node's data can't be opened: see its log"}
@@ -43,7 +44,7 @@ func NodeWithoutEngine(st *engine.NodeStatus, missing []string) Report {
 }
 
 // Node reports on a cluster node with an engine.
-func Node(st *engine.NodeStatus, e engine.Health, missing []string) Report {
+func Node(st *cluster.NodeStatus, e engine.Health, missing []string) Report {
 	if e.Failure != "" {
 		return Report{State: e.Failure}
 	}
@@ -60,7 +61,7 @@ func Node(st *engine.NodeStatus, e engine.Health, missing []string) Report {
 
 // roleReport reports on a node whose engine is healthy. A node that has no vote or lags is not healthy, so that a
 // rolling restart waits until it can replace the next one.
-func roleReport(st *engine.NodeStatus, e engine.Health) Report {
+func roleReport(st *cluster.NodeStatus, e engine.Health) Report {
 	switch {
 	case st.Frozen:
 		return Report{State: "this node is unresponsive: the process was suspended or its disk hangs"}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
@@ -66,7 +67,7 @@ func Replicas(shard int, list []engine.ReplicaStats) (counters []admin.Counter) 
 }
 
 // Disks returns the metrics that show which nodes' disks are nearly full.
-func Disks(disks []engine.DiskStats) (counters []admin.Counter) {
+func Disks(disks []cluster.DiskStats) (counters []admin.Counter) {
 	for _, d := range disks {
 		c := DiskFull(d.Full)
 		c.Peer = config.NodeName(d.Node)
@@ -76,7 +77,7 @@ func Disks(disks []engine.DiskStats) (counters []admin.Counter) {
 }
 
 // FollowerReads are the metrics of follower reads.
-func FollowerReads(s engine.ReadStats) []admin.Counter {
+func FollowerReads(s cluster.ReadStats) []admin.Counter {
 	readable := admin.Counter{Name: "mortarmq_replica_readable", Gauge: true, Help: "1 while this node serves readers and searches, as the leader or not."}
 	if s.Readable {
 		readable.Value = 1

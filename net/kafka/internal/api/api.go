@@ -28,7 +28,7 @@ func NewRoute[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)
 	return Route{none.Key(), minVersion, maxVersion, func(c *Call, req kmsg.Request) kmsg.Response { return serve(c, req.(R)) }}
 }
 
-// Broker is an *engine.Engine or an *engine.Node.
+// Broker is an *engine.Engine or an *cluster.Node.
 type Broker interface{ View() engine.View }
 
 // ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Share groups treat
