@@ -17,7 +17,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 	for i := range b.topicSpans {
 		span := &b.topicSpans[i]
 		q.Push(b.readAt, span.topic, span, int(span.queuedBytes))
-		if q.shard.writesBehind {
+		if q.shard.flushPolicy.writesBehind {
 			q.shard.cfg.quietTopics.observe(b.readAt, span.topic, q.RecentlyBusy(span.topic))
 		}
 	}
@@ -27,7 +27,7 @@ func (q *publishBacklog) addBatch(b *pubBatch) {
 // It is called while the round being filled is still empty, so that a large publish cannot starve.
 func (q *publishBacklog) appendOverdueSpan() {
 	if span := q.PeekOverdue(); span != nil && q.shard.publishRefusal() == nil {
-		q.appendSpan(*span, q.shard.spaceRefusal())
+		q.appendSpan(*span, q.shard.space.refusal())
 		q.chargeAppendedSince(0)
 	}
 }
@@ -41,7 +41,7 @@ func (q *publishBacklog) appendPublishes() {
 		q.refuseAll(f)
 		return
 	}
-	if full := q.shard.spaceRefusal(); full != nil {
+	if full := q.shard.space.refusal(); full != nil {
 		q.refuseNewMessages(full)
 		return
 	}
@@ -106,7 +106,7 @@ func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	for !q.Empty() {
 		span := *q.PeekNextToRefuse()
 		for b := span.batch; span.nextRequestIndex < span.endRequestIndex; span.nextRequestIndex++ {
-			q.shard.refusePublish(&b.requests[span.nextRequestIndex], f.Code, f.Text)
+			q.shard.responder.refusePublish(&b.requests[span.nextRequestIndex], f.Code, f.Text)
 			b.releasePayload(&b.requests[span.nextRequestIndex])
 		}
 		q.finishSpan(span)

@@ -120,7 +120,7 @@ func (s *Shard) SubmitBatch(b *Batch) (inline bool) {
 	}
 	pubs.readAt = read
 	s.queueUsage.addBatch(pubs)
-	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPublish, batch: pubs}, pubs.isSmall())
+	ok, inline := s.inline.queue(inboxMessage{kind: msgPublish, batch: pubs}, pubs.isSmall())
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}

@@ -13,20 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// pendingResponse stands for the OKs of requestCount consecutive requests of one client, starting at firstRequestID.
-// The requests' first messages have consecutive sequences, starting at firstSeq.
-type pendingResponse struct {
-	client         port.Client
-	appendReq      *port.Append // set by Shard.AddAppend; replaces client
-	partition      *partition
-	firstRequestID uint64
-	firstSeq       wal.Sequence
-	requestCount   uint32
-	op             protocol.Op
-	flags          uint8
-	durability     protocol.Durability
-}
-
 // pendingRound holds the responses to send when a round commits. The round is either gathering (being filled) or in
 // flight (submitted to the disk, but not yet passed to the store).
 type pendingRound struct {
@@ -34,6 +20,21 @@ type pendingRound struct {
 	responses []pendingResponse
 	timing    roundTimes
 	repl      replicaRound // used only in a cluster
+}
+
+// respondAfterCommit queues a response to be sent when the round commits. It merges the response into the
+// previous one if their requests and sequences are consecutive.
+func (p *pendingRound) respondAfterCommit(a pendingResponse) {
+	if n := len(p.responses); n > 0 && a.appendReq == nil {
+		l := &p.responses[n-1]
+		if l.client == a.client && l.op == a.op && l.partition == a.partition && l.durability == a.durability &&
+			l.flags == a.flags && l.firstRequestID+uint64(l.requestCount) == a.firstRequestID &&
+			l.firstSeq+wal.Sequence(l.requestCount) == a.firstSeq {
+			l.requestCount += a.requestCount
+			return
+		}
+	}
+	p.responses = append(p.responses, a)
 }
 
 // submitRounds starts the write of the round being filled, if the disk can take it. On a follower it starts the writes
@@ -60,14 +61,10 @@ func (s *Shard) submitNextRoundIfLarge() {
 
 func (s *Shard) sealGatheringRound() {
 	s.gatheringRound.timing = s.publishTimer.onSealed(s.gatheringRound.timing)
-	s.countFlushReason()
+	s.flushPolicy.countRound(s.inline.running())
 	s.gatheringRound.number = s.journal.Seal()
 	s.inFlightRounds.Push(s.gatheringRound)
-	s.gatheringRound = pendingRound{}
-	if n := len(s.freeResponseLists); n > 0 {
-		s.gatheringRound.responses = s.freeResponseLists[n-1]
-		s.freeResponseLists = s.freeResponseLists[:n-1]
-	}
+	s.gatheringRound = pendingRound{responses: s.responder.newList()}
 }
 
 // handleAppendError handles an error from appending to the journal. If the round is full, or journal space or memory is
@@ -103,7 +100,7 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	}
 	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
-	s.flushPolicy.recordWrite(began, now, s.inlineState.turnRunning.Load(), several)
+	s.flushPolicy.recordWrite(began, now, s.inline.running(), several)
 	if s.repl != nil && s.repl.catchup() == nil {
 		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
 	}
@@ -123,7 +120,7 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	s.inFlightRounds.Pop()
 	if err != nil {
 		s.fail(err)
-		s.refuseResponses(&pending, s.failure.Load())
+		s.responder.refuseRound(&pending, s.failure.Load())
 		r.Release()
 		return
 	}
@@ -138,42 +135,28 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 // encoding a small round.
 func (s *Shard) commitStandaloneRound(r *wal.Round, pending *pendingRound) {
 	bytes := r.Bytes()
-	s.markCommitted(r)
+	s.partitions.markCommitted(r, true)
 	urgent := s.handOverRound(r)
 	s.sendToStore(r)
 	s.respondCommitted(pending)
-	s.flushClients()
-	s.scheduleWakeups(bytes, urgent)
+	s.responder.flush()
+	s.waker.schedule(bytes, urgent)
 }
 
 // respondCommitted sends the OKs of a committed round. The caller must have called markCommitted for the round.
 func (s *Shard) respondCommitted(pending *pendingRound) {
 	for i := range pending.responses {
-		s.assertCommitted(&pending.responses[i])
-		s.respondOK(&pending.responses[i])
+		s.partitions.assertCommitted(&pending.responses[i])
+		s.responder.sendOK(&pending.responses[i], s.epoch)
 	}
-	s.recycleResponses(pending)
-}
-
-func (s *Shard) markCommitted(r *wal.Round) {
-	for i := range r.Entries {
-		e := &r.Entries[i]
-		if e.Stream.Kind == wal.Messages && !s.deletedTopics.has(e.Stream.Topic) {
-			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
-			s.partitionMemory.charge(p)
-			if s.repl == nil {
-				p.assertContiguous(e)
-			}
-			p.lastCommittedSeq = max(p.lastCommittedSeq, e.Last()) // a catch-up may already have stored later records
-		}
-	}
+	s.responder.recycleList(pending)
 }
 
 // handOverRound passes a committed round to the coordinator, which makes it visible. r is borrowed. The result reports
 // whether the coordinator must be woken at once, because someone waits for the round.
 func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	if r.Number > s.journal.Flushed() {
-		if !s.writesBehind {
+		if !s.flushPolicy.writesBehind {
 			invariant.Fail("shard.handover_after_flush", "shard", s.id, "round", r.Number,
 				"flushed", s.journal.Flushed())
 		}
@@ -185,6 +168,10 @@ func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	s.commitWaiters.releaseUpTo(r.Number)
 	return urgent
 }
+
+// sweepsPerJournalCycle is how many sweeps are requested in the time that it takes to fill the whole journal once.
+// Sweeps are less frequent if they have many files to flush; see storeLoop.minSweepBytes.
+const sweepsPerJournalCycle = 4
 
 // sendToStore passes a committed and flushed round to the store, which takes over the caller's reference to it.
 func (s *Shard) sendToStore(r *wal.Round) {
@@ -205,51 +192,6 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.journalLag.markStored(s.lastStoredRound)
 }
 
-// scheduleWakeups wakes the coordinator and the store, now or later, for committed rounds that were just queued for
-// them. bytes is the size of those rounds. If urgent is set, the coordinator is woken at once. Other wake-ups are
-// batched until wakeAfterHandedOverBytes have been handed over or maxWakeDelay has passed.
-func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
-	switch {
-	case urgent && s.inlineState.turnRunning.Load():
-		s.inlineState.mustWakeCoordinator = true
-	case urgent:
-		s.coord.NudgeJournal(s.id)
-	}
-	s.bytesSinceWake += bytes
-	if s.bytesSinceWake >= wakeAfterHandedOverBytes {
-		s.wakeCoordAndStore()
-	} else if s.wakeCoordAndStoreAt == 0 {
-		s.wakeCoordAndStoreAt = s.cfg.Now() + maxWakeDelay
-	}
-}
-
-// wakeCoordAndStore wakes the coordinator and the store for the rounds that were queued without a wake-up.
-func (s *Shard) wakeCoordAndStore() {
-	s.bytesSinceWake, s.wakeCoordAndStoreAt = 0, 0
-	s.coord.NudgeJournal(s.id)
-	s.storeLoop.inbox.Nudge()
-}
-
-// recycleResponses empties a round's list of responses and keeps its memory for a later round.
-func (s *Shard) recycleResponses(pending *pendingRound) {
-	clear(pending.responses)
-	if len(s.freeResponseLists) < 4 {
-		s.freeResponseLists = append(s.freeResponseLists, pending.responses[:0])
-	}
-	pending.responses = nil
-}
-
-// okResponseBatch gathers the OKs for a client's consecutive requests, so that passing them to the client takes its
-// lock only once.
-type okResponseBatch struct {
-	client                       port.Client
-	firstRequestID, endRequestID uint64 // frames responds to these requests; the end is exclusive
-	frames                       []byte
-}
-
-// maxOKResponseBatchBytes is the size in bytes at which an okResponseBatch is passed to its client.
-const maxOKResponseBatchBytes = 16 << 10
-
 // respondLocalDurability responds to the publishes of a flushed round that asked only for local durability.
 func (s *Shard) respondLocalDurability(e *pendingRound) {
 	local := func(a pendingResponse) bool { return a.durability == protocol.DurabilityLocal }
@@ -263,77 +205,13 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	rest := e.responses[:0]
 	for i := range e.responses {
 		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
-			s.respondOK(a)
+			s.responder.sendOK(a, s.epoch)
 		} else {
 			rest = append(rest, *a)
 		}
 	}
 	clear(e.responses[len(rest):])
 	e.responses = rest
-}
-
-// respondOK queues an OK for each request that a pendingResponse covers. They reach the client no later than the next
-// flushClients.
-func (s *Shard) respondOK(a *pendingResponse) {
-	if a.appendReq != nil {
-		finishAppend(a.appendReq, a.partition, uint64(a.firstSeq))
-		return
-	}
-	r := &s.pendingOKBatch
-	res := protocol.PubResult{
-		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch),
-		CommitSeq: uint64(a.partition.lastCommittedSeq), Flags: a.flags,
-	}
-	for i := uint64(0); i < uint64(a.requestCount); i++ {
-		if r.client != a.client || r.endRequestID != a.firstRequestID+i || len(r.frames) >= maxOKResponseBatchBytes {
-			s.deliverOKResponses()
-			r.client, r.firstRequestID, r.endRequestID = a.client, a.firstRequestID+i, a.firstRequestID+i
-		}
-		res.Sequence = uint64(a.firstSeq) + i
-		if a.op == protocol.OpPubBatch {
-			r.frames = res.AppendBatchOK(r.frames)
-		} else {
-			r.frames = res.AppendOK(r.frames)
-		}
-		r.endRequestID++
-	}
-}
-
-func (s *Shard) deliverOKResponses() {
-	r := &s.pendingOKBatch
-	if r.client == nil {
-		return
-	}
-	r.client.CompleteRun(r.firstRequestID, r.frames, len(r.frames)/int(r.endRequestID-r.firstRequestID))
-	s.markClientForFlush(r.client)
-	r.client, r.frames = nil, r.frames[:0]
-}
-
-// reportedDurability returns the durability to put in an OK. A flush on a standalone broker counts as quorum
-// durability.
-func reportedDurability(asked protocol.Durability) protocol.Durability {
-	if asked == protocol.DurabilityTopic {
-		return protocol.DurabilityQuorum
-	}
-	return asked
-}
-
-// markClientForFlush adds a client to the list that flushClients flushes. It avoids a duplicate entry only if the
-// client is the last one in the list, which is the common case.
-func (s *Shard) markClientForFlush(c port.Client) {
-	if n := len(s.clientsToFlush); n > 0 && s.clientsToFlush[n-1] == c {
-		return
-	}
-	s.clientsToFlush = append(s.clientsToFlush, c)
-}
-
-// flushClients flushes each connection that got responses.
-func (s *Shard) flushClients() {
-	s.deliverOKResponses()
-	port.FlushAll(s.clientsToFlush)
-	clear(s.clientsToFlush)
-	s.clientsToFlush = s.clientsToFlush[:0]
-	s.publishTimer.onResponded()
 }
 
 // stopWrites refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
@@ -362,36 +240,8 @@ func (s *Shard) fail(err error) {
 // may still be committed later.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
 	s.commitWaiters.refuseAll(f)
-	s.refuseResponses(&s.gatheringRound, f)
+	s.responder.refuseRound(&s.gatheringRound, f)
 	for i := range s.inFlightRounds.Len() {
-		s.refuseResponses(s.inFlightRounds.At(i), f)
+		s.responder.refuseRound(s.inFlightRounds.At(i), f)
 	}
-}
-
-func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
-	for i := range pending.responses {
-		a := &pending.responses[i]
-		if a.appendReq != nil {
-			refuseAppend(a.appendReq, f.Code, f.Text, true)
-			continue
-		}
-		s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], f.Code, a.op, f.Text)
-		for j := uint32(0); j < a.requestCount; j++ {
-			a.client.Complete(a.firstRequestID+uint64(j), s.scratchFrame)
-		}
-		s.markClientForFlush(a.client)
-	}
-	clear(pending.responses)
-	pending.responses = pending.responses[:0]
-	pending.timing.clearWaiting()
-}
-
-func finishAppend(a *port.Append, part *partition, first uint64) {
-	a.First, a.Committed, a.Last, a.Code = first, uint64(part.lastCommittedSeq), uint64(part.lastAppendedSeq), 0
-	a.Sink.Appended(a)
-}
-
-func refuseAppend(a *port.Append, code protocol.ErrorCode, text string, uncertain bool) {
-	a.Code, a.Text, a.Uncertain = code, text, uncertain
-	a.Sink.Appended(a)
 }

@@ -47,23 +47,11 @@ func (s *Shard) ThrottlePublishes(limit uint64) {
 	s.repl.postToLeader(func(l *leader) { l.throttleBytesPerSecond = limit })
 }
 
-// hasUnknownPartitionEnds reports whether damaged files hide where a partition's committed records end.
-func (s *Shard) hasUnknownPartitionEnds() bool {
-	for _, parts := range s.partitionsByTopic {
-		for _, p := range parts {
-			if p != nil && p.endUnknown {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 // pinCut returns the starting point for a catch-up, and keeps the later rounds in memory. The parameter at is the log
 // index of that point, or 0 for the newest possible one.
 func (r *replication) pinCut(at replica.Index) CatchupCut {
 	s := r.shard
-	if r.catchup() != nil || s.topicIDRecycler.adoptingTable || s.hasUnknownPartitionEnds() {
+	if r.catchup() != nil || s.topicIDRecycler.adoptingTable || s.partitions.hasUnknownEnds() {
 		return CatchupCut{} // this node lacks some committed data
 	}
 	atGivenIndex := at > 0
@@ -87,13 +75,11 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 	c := CatchupCut{
 		Point: replica.Point{Epoch: e, Index: at}, LogBytes: r.history.logBytesUpTo(at), CommitIndex: r.log.Commit(),
 	}
-	for _, parts := range s.partitionsByTopic {
-		for _, p := range parts {
-			if p != nil && p.lastCommittedSeq > 0 {
-				c.NextSequences = append(c.NextSequences, positionOf(p.stream, p.lastCommittedSeq+1))
-				if p.quarantineErrorText != "" {
-					c.DamagedPartitions = append(c.DamagedPartitions, p.stream)
-				}
+	for p := range s.partitions.all() {
+		if p.lastCommittedSeq > 0 {
+			c.NextSequences = append(c.NextSequences, positionOf(p.stream, p.lastCommittedSeq+1))
+			if p.quarantineErrorText != "" {
+				c.DamagedPartitions = append(c.DamagedPartitions, p.stream)
 			}
 		}
 	}
@@ -104,7 +90,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 		}
 	}
 	c.DedupSnapshot, c.Incarnations =
-		s.dedup.Snapshot(s.committedSequence), s.topicIDRecycler.savedIncarnationState.Incarnations
+		s.dedup.Snapshot(s.partitions.committedSequence), s.topicIDRecycler.savedIncarnationState.Incarnations
 	return c
 }
 
@@ -113,7 +99,7 @@ func (r *replication) pinCut(at replica.Index) CatchupCut {
 // the cut still receives those rounds and must know where its records begin. ok is false if a round that must be
 // searched is not in memory.
 func (r *replication) deletedPartitionStarts(at replica.Index) (list []peerwire.Position, ok bool) {
-	if r.shard.topicsWithoutFiles == (topicSet{}) {
+	if r.shard.partitions.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
 	}
 	seen := map[wal.StreamID]struct{}{}
@@ -124,7 +110,7 @@ func (r *replication) deletedPartitionStarts(at replica.Index) (list []peerwire.
 		}
 		for k := range round.Entries {
 			e := &round.Entries[k]
-			if e.Stream.Kind != wal.Messages || !r.shard.topicsWithoutFiles.has(e.Stream.Topic) {
+			if e.Stream.Kind != wal.Messages || !r.shard.partitions.topicsWithoutFiles.has(e.Stream.Topic) {
 				continue
 			}
 			if _, ok := seen[e.Stream]; ok {

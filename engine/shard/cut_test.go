@@ -69,7 +69,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 	if c := r.pinCut(39); c.Point.Index == 0 || len(c.DeletedPartitionStarts) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)
 	}
-	s.topicsWithoutFiles.add(dropped)
+	s.partitions.topicsWithoutFiles.add(dropped)
 	want := func(topic, partition uint16, next uint64) peerwire.Position {
 		return peerwire.Position{Stream: peerwire.Stream{Kind: uint8(wal.Messages), Topic: topic, Partition: partition}, Next: next}
 	}

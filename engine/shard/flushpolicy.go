@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/wal"
@@ -44,25 +45,69 @@ const (
 	slowWriteInlinePause     = 200 * time.Millisecond
 )
 
-// flushPolicy decides whether a thread may block in a shard's flush. It reads no clock and does no I/O: its decisions
-// follow from the writes that it is told of. Shard.turnMu guards it.
+// flushPolicy decides whether a thread may block in a shard's flush. It does no I/O and changes nothing in the shard.
+// Its decisions follow from its view, and from the writes that it is told of. Shard.turnMu guards it.
 type flushPolicy struct {
 	shard int
+	view  flushView
 	// All shards share these two.
 	slowDisk   *slowDiskDetector
 	contention *writeContention
 
+	// writesBehind is set from the moment that the shard leads followers. No thread then waits for the journal's
+	// writes. It is never cleared, because an engine that has led is reopened before it follows.
+	writesBehind    bool
 	followerBacklog followerBacklogDetector
 	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	averageWriteTime, pausedUntil time.Duration
+	// roundCounts counts the sealed rounds by their reason. Other goroutines read it.
+	roundCounts [flushReasonCount]atomic.Uint64
 }
 
-// flushConditions is the state of a shard that a flushPolicy needs.
+// flushView is all that a flushPolicy sees of its shard.
+type flushView struct {
+	now      func() time.Duration
+	delivery interface{ Streaming() bool }
+	journal  *wal.Journal
+	repl     *replication // nil on a standalone broker
+}
+
+// flushConditions is the state of a shard at one decision.
 type flushConditions struct {
 	now           time.Duration
 	gatheredBytes int
 	// hasWrite is false if there is neither a gathering round nor a peer's round to write.
 	hasWrite, leads, recovering, streaming bool
+}
+
+// recovering reports whether the shard is in a cluster and its role is not in a steady state.
+func (p *flushPolicy) recovering() bool {
+	return p.view.repl != nil && !p.view.repl.role.inSteadyState()
+}
+
+// reasonFor decides about a round of the given size, and about any rounds that a peer has sent.
+func (p *flushPolicy) reasonFor(now time.Duration, bytes int) flushReason {
+	f := p.view.repl.follower()
+	return p.decide(flushConditions{
+		now: now, gatheredBytes: bytes, hasWrite: bytes > 0 || (f != nil && f.incomingRounds.Len() > 0),
+		leads: p.writesBehind, recovering: p.recovering(), streaming: p.view.delivery.Streaming(),
+	})
+}
+
+// countRound counts the gathering round, which is about to be sealed. The parameter inline is true in an inline turn.
+func (p *flushPolicy) countRound(inline bool) {
+	reason := flushInline
+	switch {
+	case p.writesBehind:
+		reason = flushLeader
+	case !inline:
+		_, bytes := p.view.journal.Gathered()
+		reason = p.reasonFor(p.view.now(), bytes)
+		if reason == flushInline {
+			reason = flushShardAwake
+		}
+	}
+	p.roundCounts[reason].Add(1)
 }
 
 // decide returns the first reason against an inline write, or flushInline.

@@ -270,7 +270,7 @@ func (f *follower) onRoundDeferred(pf *peerFrame, journalFull bool) (release boo
 		return true
 	}
 	f.repl.advanceCommit()
-	if journalFull && !isDuplicate && f.tailAwaitsRound(pf) && !f.shard.diskNearlyFull() {
+	if journalFull && !isDuplicate && f.tailAwaitsRound(pf) && !f.shard.space.nearlyFull() {
 		f.shard.journal.GrowPastUncommitted()
 	}
 	return isDuplicate

@@ -31,7 +31,7 @@ const (
 func (f *follower) mustWaitForDiskSpace(pf *peerFrame) bool {
 	i, now, committed := pf.appendFrame.Point.Index, f.shard.cfg.Now(), f.repl.log.LeaderCommitted()
 	switch {
-	case !f.wouldAcceptRound(pf) || !f.repl.exceedsFreeDiskSpace(len(pf.payloadData())):
+	case !f.wouldAcceptRound(pf) || !f.shard.space.lacksRoomForPeer(len(pf.payloadData())):
 		return false
 	case pf.kind == frameFetched:
 		return true // keep waiting; another node with disk space can lead instead
@@ -54,7 +54,7 @@ func (f *follower) mustWaitForDiskSpace(pf *peerFrame) bool {
 // maybeHoldForSpace reports whether the round that was just received from a peer must wait for disk space. If so, it
 // sets awaitsDiskSpace.
 func (f *follower) maybeHoldForSpace(pf *peerFrame) bool {
-	if !f.shard.diskNearlyFull() || !f.shard.journal.GatheredMessages() || !f.mustWaitForDiskSpace(pf) {
+	if !f.shard.space.nearlyFull() || !f.shard.journal.GatheredMessages() || !f.mustWaitForDiskSpace(pf) {
 		return false
 	}
 	if !f.awaitsDiskSpace {

@@ -12,11 +12,9 @@ type FutureDatedPartition struct {
 func (s *Shard) FindFutureDated(limitMs uint64, found func([]FutureDatedPartition)) {
 	s.post(func() {
 		var list []FutureDatedPartition
-		for _, partitions := range s.partitionsByTopic {
-			for _, p := range partitions {
-				if p != nil && p.lastTimestampMs > limitMs {
-					list = append(list, FutureDatedPartition{p.stream.Topic, p.stream.Partition, p.lastTimestampMs})
-				}
+		for p := range s.partitions.all() {
+			if p.lastTimestampMs > limitMs {
+				list = append(list, FutureDatedPartition{p.stream.Topic, p.stream.Partition, p.lastTimestampMs})
 			}
 		}
 		found(list)

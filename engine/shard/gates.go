@@ -38,26 +38,26 @@ func (g txnProducerEpochs) check(r *pubRequest) (protocol.ErrorCode, string) {
 func (s *Shard) admitTxnPublish(p *partition, r *pubRequest) bool {
 	code, text := p.openTxnProducers.check(r)
 	if code != 0 {
-		s.refusePublish(r, code, text)
+		s.responder.refusePublish(r, code, text)
 	}
 	return code == 0
 }
 
 // partitionOfGate returns the partition of a gate, or nil if its topic was deleted.
-func (s *Shard) partitionOfGate(g *port.Gate) *partition {
-	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.topicIDRecycler.incarnationOf(g.Topic) {
+func (t *partitionTable) partitionOfGate(g *port.Gate) *partition {
+	if t.isGone(g.Topic, g.Incarnation) {
 		return nil
 	}
-	return s.ensurePartition(g.Topic, g.Partition)
+	return t.ensure(g.Topic, g.Partition)
 }
 
 // fillPartitionEnds writes a sequence into w's ledger record for each of w.GateChanges. That is the partition's next
 // sequence if the change opens a gate, and its last sequence if the change closes one.
-func (s *Shard) fillPartitionEnds(w *port.Write) {
+func (t *partitionTable) fillPartitionEnds(w *port.Write) {
 	for i := range w.GateChanges {
 		st := &w.GateChanges[i]
 		var seq wal.Sequence
-		switch p := s.partitionOfGate(&st.Gate); {
+		switch p := t.partitionOfGate(&st.Gate); {
 		case st.SequenceOffset == 0:
 			continue
 		case p == nil:
@@ -72,8 +72,8 @@ func (s *Shard) fillPartitionEnds(w *port.Write) {
 	}
 }
 
-func (s *Shard) setTxnGate(g *port.Gate, open bool) {
-	switch p := s.partitionOfGate(g); {
+func (t *partitionTable) setTxnGate(g *port.Gate, open bool) {
+	switch p := t.partitionOfGate(g); {
 	case p == nil:
 	case !open:
 		delete(p.openTxnProducers, g.Producer)
@@ -92,7 +92,7 @@ func (j *journalPort) OpenGates(journal int, list []port.Gate) {
 	s := j.shards[journal]
 	s.post(func() {
 		for i := range list {
-			s.setTxnGate(&list[i], true)
+			s.partitions.setTxnGate(&list[i], true)
 		}
 	})
 }

@@ -43,7 +43,7 @@ func (d *hiddenTopicDamage) containDamage(store *wal.Store, s *Shard) {
 			d.damageBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
-			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineErrorText = "" })
+			s.post(func() { s.partitions.ensure(id.Topic, id.Partition).quarantineErrorText = "" })
 			s.cfg.OnTopicsDropped(s.id, func(topic uint16) bool { return topic == id.Topic })
 		}
 		return !quarantined

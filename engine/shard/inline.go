@@ -2,13 +2,10 @@ package shard
 
 import (
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/internal/runloop"
-	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -38,243 +35,46 @@ const (
 	maxInlinePasses = 3
 )
 
-// inlineExecutor is a Device that supports turns on other threads; see the methods of ring.Ring.
-type inlineExecutor interface {
-	Execute(op *ring.Op)
-	Sleep(timeout time.Duration) error
-}
-
-// inlineTurnState holds the state of inline turns: turns of the shard that another thread runs while the shard sleeps.
-// During such a turn it also serves as the journal's wal.Disk.
-type inlineTurnState struct {
-	// executor runs the operations. It is nil if the device cannot run them on other threads.
-	executor inlineExecutor
-	// queuedOps holds the journal's writes until Poll executes them, or the shard's goroutine submits them.
-	queuedOps []*ring.Op
-	// delegatedWriteCount counts the turns that left a write to the shard's goroutine.
-	delegatedWriteCount atomic.Uint64
-	// shardAsleep is set while the shard's goroutine sleeps and other threads may run turns.
-	shardAsleep bool
-	// journalStepAt is when the shard's goroutine must next call Journal.Step. wroteSinceJournalStep is set if an
-	// inline turn has written since the last such call.
-	journalStepAt         time.Duration
-	wroteSinceJournalStep bool
-	alarm                 movableAlarm
-	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
-	mustWakeCoordinator bool
-	// turnRunning is set while an inline turn runs. Other threads need not wake the shard then, because the turn's
-	// thread checks the inbox again afterwards. It changes only under turnMu.
-	turnRunning atomic.Bool
-}
-
-// movableAlarm is a sleeping goroutine's deadline, which other threads can move without a lock. Moving it later needs
-// no wake-up: when the old timer expires, the sleeper reads the new deadline and goes back to sleep.
-type movableAlarm struct {
-	deadlineNs  atomic.Int64
-	nextCheckAt atomic.Int64 // the latest time at which the sleeper reads deadlineNs again
-}
-
-// setDeadline sets the deadline, and reports whether the sleeper must be woken to meet it.
-func (a *movableAlarm) setDeadline(due time.Duration) (wake bool) {
-	a.deadlineNs.Store(int64(due))
-	return int64(due) < a.nextCheckAt.Load()
-}
-
-// arm records when the sleeper will next wake, and returns that time. It reads deadlineNs twice, because a concurrent
-// setDeadline may have compared with the previous nextCheckAt and decided not to wake the sleeper.
-func (a *movableAlarm) arm() time.Duration {
-	due := a.deadlineNs.Load()
-	a.nextCheckAt.Store(due)
-	return time.Duration(min(due, a.deadlineNs.Load()))
-}
-
-func (d *inlineTurnState) Submit(op *ring.Op) { d.queuedOps = append(d.queuedOps, op) }
-
-func (d *inlineTurnState) Poll() (n int) {
-	for ; len(d.queuedOps) > 0; n++ {
-		op := d.queuedOps[0]
-		d.queuedOps = append(d.queuedOps[:0], d.queuedOps[1:]...)
-		d.executor.Execute(op)
-	}
-	return n
-}
-
-// submitQueuedOps passes the writes that inline turns have left to the shard's device. Only the shard's goroutine may
-// call it.
-func (d *inlineTurnState) submitQueuedOps(disk runloop.Device) {
-	for _, op := range d.queuedOps {
-		disk.Submit(op)
-	}
-	clear(d.queuedOps)
-	d.queuedOps = d.queuedOps[:0]
-}
-
-// waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
-// arrives. Other threads may run the shard's turns inline meanwhile, if allowsInlineTurns says so.
-func (s *Shard) waitForWork(next time.Duration) (err error) {
-	if timeout := s.sleepTimeout(next); timeout == 0 || !s.allowsInlineTurns() {
-		_, err = s.disk.Wait(timeout)
-		return err
-	}
-	l, idle := &s.inlineState, s.journal.Idle()
-	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
-	l.alarm.setDeadline(next)
-	s.turnMu.Unlock()
-	if idle {
-		err = s.sleepUntilAlarm()
-	} else {
-		err = l.executor.Sleep(s.cfg.TimeoutUntil(l.alarm.arm())) // Wait would run completions without the lock
-	}
-	s.turnMu.Lock()
-	l.shardAsleep = false
-	l.submitQueuedOps(s.disk)
-	if !idle {
-		s.disk.Poll()
-	}
-	return err
-}
-
-// allowsInlineTurns reports whether other threads may run turns during the sleep that the shard is about to begin.
-func (s *Shard) allowsInlineTurns() bool {
-	if !s.inlineState.supported() || s.mustPoll() || (s.repl != nil && !s.repl.role.inSteadyState()) {
-		return false
-	}
-	_, bytes := s.journal.Gathered()
-	return s.journal.Idle() || (s.writesBehind && bytes <= wal.DefaultInlineRoundBytes)
-}
-
-// sleepUntilAlarm waits for a wake-up or for the alarm's deadline, without holding turnMu. If another thread moves the
-// deadline, it goes back to sleep without taking the lock. Holding the lock even briefly would keep a publish from
-// running inline.
-func (s *Shard) sleepUntilAlarm() error {
-	for {
-		timeout := s.cfg.TimeoutUntil(s.inlineState.alarm.arm())
-		if timeout == 0 {
-			return nil
-		}
-		if n, err := s.disk.Wait(timeout); err != nil || n > 0 || !s.inbox.Asleep() {
-			return err
-		}
-	}
-}
-
-func (d *inlineTurnState) supported() bool { return d.executor != nil }
-
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
 // shard's goroutine. It returns true if the coordinator must be woken at once for what was committed.
 func (s *Shard) runInline() (urgent bool) {
-	if !s.inlineState.supported() {
-		s.inbox.Nudge()
-		return false
-	}
-	for range maxInlineTurns {
-		if s.inbox.Empty() {
-			return urgent
-		}
-		if !s.turnMu.TryLock() {
-			if !s.inlineState.turnRunning.Load() {
-				s.inbox.Nudge()
-			}
-			return urgent
-		}
+	for turnCount := 0; s.inline.tryLock(turnCount); turnCount++ {
 		wake := s.inlineTurn()
-		urgent = urgent || s.inlineState.mustWakeCoordinator
-		s.inlineState.mustWakeCoordinator = false
-		s.turnMu.Unlock()
+		urgent = s.inline.unlock() || urgent
 		if wake {
 			s.inbox.Rouse()
-			return urgent
+			break
 		}
 	}
-	s.inbox.Nudge()
 	return urgent
 }
 
 // inlineTurn runs one turn of the shard on the caller's thread, which holds turnMu. It reports whether the shard's
 // goroutine must be woken, because work is left or because its deadline has moved earlier.
 func (s *Shard) inlineTurn() (wake bool) {
-	l := &s.inlineState
-	now := s.cfg.Now()
-	if !l.shardAsleep || !s.decideFlush(now, 0).allowsInlineTurn() {
+	began := s.cfg.Now()
+	if !s.inline.begin(began) {
 		return true
 	}
-	l.turnRunning.Store(true)
-	defer l.turnRunning.Store(false)
+	defer s.inline.end()
 	s.drainInbox()
 	s.fillRound()
-	if _, bytes := s.journal.Gathered(); !s.decideFlush(now, bytes).allowsInlineTurn() {
+	if !s.inline.interceptWrites(began) {
 		return true
 	}
-	s.journal.SetDisk(l)
 	s.submitRounds()
-	s.flushClients() // send the OKs that need no flush before the write blocks
-	wrote := !s.writesBehind && l.Poll() > 0
-	s.journal.SetDisk(s.disk)
-	began := now
-	now = s.cfg.Now()
-	if wrote {
-		l.scheduleJournalStep(now, s.journal.Growing())
-	}
-	next := l.journalStepAt
+	s.responder.flush() // send the OKs that need no flush before the write blocks
+	wrote, now := s.inline.finishWrites()
+	next := wal.Never
 	if s.repl != nil {
-		next = min(next, s.repl.sendAfterDiskPoll(now))
+		next = s.repl.sendAfterDiskPoll(now)
 	}
-	s.flushClients()
-	if s.wakeCoordAndStoreAt != 0 && now >= s.wakeCoordAndStoreAt {
-		s.wakeCoordAndStore()
-	}
-	if s.wakeCoordAndStoreAt != 0 {
-		next = min(next, s.wakeCoordAndStoreAt)
-	}
+	s.responder.flush()
+	next = min(next, s.waker.wakeIfDue(now))
 	if wrote {
 		s.flushPolicy.recordInlineTurn(began, now, s.cfg.Now(), s.repl.follower() != nil)
 	}
-	if len(l.queuedOps) > 0 {
-		l.delegatedWriteCount.Add(1)
-		return true
-	}
-	// The completion of a write in flight wakes the shard.
-	wakesLater := s.writesBehind && s.journal.InFlight() > 0
-	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !wakesLater) || s.mustPoll()
-}
-
-// decideFlush asks the policy about a round of the given size, and about any rounds that a peer has sent.
-func (s *Shard) decideFlush(now time.Duration, bytes int) flushReason {
-	f := s.repl.follower()
-	return s.flushPolicy.decide(flushConditions{
-		now: now, gatheredBytes: bytes, hasWrite: bytes > 0 || (f != nil && f.incomingRounds.Len() > 0),
-		leads: s.writesBehind, recovering: s.repl != nil && !s.repl.role.inSteadyState(),
-		streaming: s.coord.Streaming(),
-	})
-}
-
-// countFlushReason counts the gathering round, which is about to be sealed.
-func (s *Shard) countFlushReason() {
-	reason := flushInline
-	switch {
-	case s.writesBehind:
-		reason = flushLeader
-	case !s.inlineState.turnRunning.Load():
-		_, bytes := s.journal.Gathered()
-		reason = s.decideFlush(s.cfg.Now(), bytes)
-		if reason == flushInline {
-			reason = flushShardAwake
-		}
-	}
-	s.stats.RoundCountByFlushReason[reason].Add(1)
-}
-
-// scheduleJournalStep sets when the shard's goroutine must call Journal.Step after an inline write: at most
-// maxWakeDelay from now. An earlier deadline normally stays. Only the first write since the last Journal.Step postpones
-// it, because that deadline was for work that the journal does after a pause in the writes. If growing is set, the
-// journal is preparing a new file, and the deadline is never postponed.
-func (l *inlineTurnState) scheduleJournalStep(now time.Duration, growing bool) {
-	if l.wroteSinceJournalStep || growing {
-		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
-	} else {
-		l.journalStepAt = now + maxWakeDelay
-	}
-	l.wroteSinceJournalStep = true
+	return s.inline.handBack(next, !s.hasNoPendingWork()) || s.mustPoll()
 }
 
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. The parameter control is true if
@@ -338,20 +138,7 @@ func (set Set) runInline(control bool) {
 // roundActivity returns a number that grows whenever a shard commits a round, or a leader's inline turn starts one.
 func (set Set) roundActivity() (n uint64) {
 	for _, s := range set {
-		n += s.stats.CommittedRoundCount.Load() + s.inlineState.delegatedWriteCount.Load()
+		n += s.stats.CommittedRoundCount.Load() + s.inline.delegatedWriteCount.Load()
 	}
 	return n
-}
-
-// queueForInlineTurn queues m for the shard. If small is set and the caller may run the shard's turn itself, a sleeping
-// shard is not woken. The result inline is then true, and the caller must call Set.RunInline soon.
-func (s *Shard) queueForInlineTurn(m inboxMessage, small bool) (ok, inline bool) {
-	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
-	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.
-	wake := s.flushPolicy.contended() && !s.cfg.HasCommitInterval &&
-		(m.frame == nil || m.frame.kind != frameFlushed)
-	if small && s.inlineState.supported() && !wake {
-		return s.inbox.Offer(m)
-	}
-	return s.inbox.Push(m), false
 }

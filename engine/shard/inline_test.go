@@ -25,7 +25,7 @@ func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
 func TestInline_WritesPostponeTheJournalsStepOnce(t *testing.T) {
 	const soon = 10 * time.Millisecond
 	for growing, want := range map[bool]time.Duration{false: maxWakeDelay, true: soon} {
-		d := inlineTurnState{journalStepAt: soon}
+		d := inlineTurns{journalStepAt: soon}
 		d.scheduleJournalStep(0, growing)
 		d.scheduleJournalStep(time.Millisecond, growing)
 		if d.journalStepAt != want {

@@ -19,12 +19,12 @@ func (p *partition) assertContiguous(e *wal.Entry) {
 // assertCommitted checks that the messages that a pending response confirms are committed. There are two exceptions. A
 // duplicate gets its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A
 // deleted topic's partitions no longer track their commits.
-func (s *Shard) assertCommitted(a *pendingResponse) {
+func (t *partitionTable) assertCommitted(a *pendingResponse) {
 	last, id := a.firstSeq+wal.Sequence(a.requestCount)-1, a.partition.stream
 	if last <= a.partition.lastCommittedSeq || a.flags&protocol.ResultFlagDeduplicated != 0 {
 		return
 	}
-	if !s.deletedTopics.has(id.Topic) && s.ensurePartition(id.Topic, id.Partition) == a.partition {
+	if !t.deletedTopics.has(id.Topic) && t.ensure(id.Topic, id.Partition) == a.partition {
 		invariant.Fail("shard.ok_after_commit",
 			"stream", id, "sequence", last, "committed", a.partition.lastCommittedSeq)
 	}

@@ -38,15 +38,15 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			s.onRoundFlushed(&wal.Round{Number: 8}, nil)
 		},
 		"shard.sequences_contiguous": func(s *Shard) {
-			s.repl = nil
-			s.markCommitted(&wal.Round{Entries: []wal.Entry{{Stream: partitionStream(1, 0), First: 2, Count: 1}}})
+			entry := wal.Entry{Stream: partitionStream(1, 0), First: 2, Count: 1}
+			s.partitions.markCommitted(&wal.Round{Entries: []wal.Entry{entry}}, true)
 		},
 		"shard.sequence_never_reused": func(s *Shard) {
-			s.ensurePartition(1, 0).lastCommittedSeq = 1
+			s.partitions.ensure(1, 0).lastCommittedSeq = 1
 			s.publish(&pubBatch{}, &pubRequest{topic: 1, messageCount: 1}, nil)
 		},
 		"shard.ok_after_commit": func(s *Shard) {
-			a := pendingResponse{partition: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
+			a := pendingResponse{partition: s.partitions.ensure(1, 0), firstSeq: 1, requestCount: 1}
 			s.respondCommitted(&pendingRound{responses: []pendingResponse{a}})
 		},
 		"shard.local_ok_after_flush": func(s *Shard) {
@@ -89,15 +89,15 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 func TestInvariants_AllowOKsBeyondTheCommittedSequence(t *testing.T) {
 	for name, cause := range map[string]func(*Shard, *pendingResponse){
 		"a lost original":   func(_ *Shard, a *pendingResponse) { a.flags = protocol.ResultFlagDeduplicated },
-		"a deleted topic":   func(s *Shard, _ *pendingResponse) { s.deletedTopics.add(1) },
-		"a reused topic id": func(s *Shard, _ *pendingResponse) { s.partitionsByTopic[1] = nil },
+		"a deleted topic":   func(s *Shard, _ *pendingResponse) { s.partitions.deletedTopics.add(1) },
+		"a reused topic id": func(s *Shard, _ *pendingResponse) { s.partitions.byTopic[1] = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := followerShard(t)
-			a := pendingResponse{partition: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
-			invarianttest.Want(t, "shard.ok_after_commit", func() { s.assertCommitted(&a) })
+			a := pendingResponse{partition: s.partitions.ensure(1, 0), firstSeq: 1, requestCount: 1}
+			invarianttest.Want(t, "shard.ok_after_commit", func() { s.partitions.assertCommitted(&a) })
 			cause(s, &a)
-			s.assertCommitted(&a)
+			s.partitions.assertCommitted(&a)
 		})
 	}
 }

@@ -160,11 +160,7 @@ func (l *leader) submitRounds() {
 	}
 	l.needsOpeningRound, l.needsProbeRound, l.onProbeRoundSealed = false, false, nil
 	l.repl.submitRound(stamp.Point, stamp.Ticket, s.gatheringRound.responses)
-	s.gatheringRound = pendingRound{}
-	if n := len(s.freeResponseLists); n > 0 {
-		s.gatheringRound.responses = s.freeResponseLists[n-1]
-		s.freeResponseLists = s.freeResponseLists[:n-1]
-	}
+	s.gatheringRound = pendingRound{responses: s.responder.newList()}
 	l.sendToFollowers()
 	if ahead && !l.loggedAheadOfDisk {
 		l.loggedAheadOfDisk = true

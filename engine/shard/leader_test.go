@@ -50,7 +50,7 @@ func TestReplication_StepDownRollsBackUncommittedDedupState(t *testing.T) {
 	for pseq := uint64(1); pseq <= 10; pseq++ {
 		w = s.dedup.Record(w, key, pseq, wal.Sequence(90+pseq))
 	}
-	s.ensurePartition(1, 0).lastCommittedSeq = 99
+	s.partitions.ensure(1, 0).lastCommittedSeq = 99
 	r.stepDown(&port.Refusal{})
 	if _, v, seq := s.dedup.Check(nil, key, 9); v != producer.Duplicate || seq != 99 {
 		t.Errorf("the last committed message again: verdict %d, sequence %d", v, seq)

@@ -88,7 +88,7 @@ func (s *Shard) QueueRejection(from replica.NodeID, f *peerwire.Reject) (inline 
 func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
 	switch f := frame.(type) {
 	case *peerwire.Fetch:
-		_, inline = s.queueForInlineTurn(
+		_, inline = s.inline.queue(
 			inboxMessage{kind: msgRunFunc, fn: func() { s.repl.serveFetch(&fetchRequest{from, *f}) }}, true)
 		return inline
 	case *peerwire.Fetched:
@@ -103,7 +103,7 @@ func (s *Shard) QueueBulkFrame(from replica.NodeID, frame peerwire.BulkFrame, pa
 }
 
 func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
-	ok, inline := s.queueForInlineTurn(inboxMessage{kind: msgPeerFrame, frame: pf}, small)
+	ok, inline := s.inline.queue(inboxMessage{kind: msgPeerFrame, frame: pf}, small)
 	if !ok {
 		pf.releaseAndRecycle()
 	}

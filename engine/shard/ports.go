@@ -22,34 +22,29 @@ type journalPort struct {
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
-	return j.shards[0].queueProposedRecord(wal.Metadata, id, value)
+	return j.shards[0].proposalIntake.queueRecord(wal.Metadata, id, value)
 }
 
 func (j *journalPort) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.shards[journal].queueProposedRecord(wal.Ledger, id, value)
+	return j.shards[journal].proposalIntake.queueRecord(wal.Ledger, id, value)
 }
 
 func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) error {
-	s := j.shards[journal]
-	if f := s.failure.Load(); f != nil {
-		return refusalToError(f)
-	}
-	s.heldRecords.add(newRecordProposal(wal.Ledger, id, value))
-	return nil
+	return j.shards[journal].proposalIntake.holdRecord(id, value)
 }
 
 func (j *journalPort) ReleaseDeferred(journal int) {
-	s := j.shards[journal]
-	s.heldRecords.releaseTo(s.inbox)
+	j.shards[journal].proposalIntake.releaseHeld()
 }
 
 func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
 	s := j.shards[j.shardOfPartition(topic, partition)]
-	return s.queueProposedMessage(partitionStream(topic, partition), id, head, &wal.Record{Key: key, Value: value})
+	rec := wal.Record{Key: key, Value: value}
+	return s.proposalIntake.queueMessage(partitionStream(topic, partition), id, head, &rec)
 }
 
 func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
-	return j.shards[j.shardOfPartition(topic, partition)].queueProposedMessage(
+	return j.shards[j.shardOfPartition(topic, partition)].proposalIntake.queueMessage(
 		partitionStream(topic, partition), id, nil, rec,
 	)
 }

@@ -166,15 +166,12 @@ func (s *Shard) nextStreamPositions() []peerwire.Position {
 	if s.id == 0 {
 		list = append(list, positionOf(wal.StreamID{Kind: wal.Metadata}, s.metaSeq+1))
 	}
-	for _, parts := range s.partitionsByTopic {
-		for _, p := range parts {
-			switch {
-			case p == nil:
-			case p.quarantineErrorText != "":
-				list = append(list, positionOf(p.stream, 0))
-			case p.lastAppendedSeq > 0:
-				list = append(list, positionOf(p.stream, p.lastAppendedSeq+1))
-			}
+	for p := range s.partitions.all() {
+		switch {
+		case p.quarantineErrorText != "":
+			list = append(list, positionOf(p.stream, 0))
+		case p.lastAppendedSeq > 0:
+			list = append(list, positionOf(p.stream, p.lastAppendedSeq+1))
 		}
 	}
 	return list
@@ -183,21 +180,19 @@ func (s *Shard) nextStreamPositions() []peerwire.Position {
 // resetDamagedPartitions empties the damaged partitions. The store keeps their segments until they are replaced.
 func (f *catchupReceiver) resetDamagedPartitions() {
 	s := f.repl.shard
-	for _, parts := range s.partitionsByTopic {
-		for _, p := range parts {
-			if p == nil || p.quarantineErrorText == "" {
-				continue
-			}
-			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineErrorText, p.endUnknown =
-				0, 0, 0, "", false
-			f.pendingStoreRequestCount++
-			s.storeLoop.inbox.Push(storeMessage{
-				kind: storeReplacePartition, stream: p.stream, position: 1,
-				callback: func() {
-					s.post(func() { f.pendingStoreRequestCount-- })
-				},
-			})
+	for p := range s.partitions.all() {
+		if p.quarantineErrorText == "" {
+			continue
 		}
+		p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineErrorText, p.endUnknown =
+			0, 0, 0, "", false
+		f.pendingStoreRequestCount++
+		s.storeLoop.inbox.Push(storeMessage{
+			kind: storeReplacePartition, stream: p.stream, position: 1,
+			callback: func() {
+				s.post(func() { f.pendingStoreRequestCount-- })
+			},
+		})
 	}
 }
 
@@ -363,7 +358,7 @@ func (f *catchupReceiver) handleRecords(frame *peerwire.Records, b []byte) (bool
 	if id.Kind != wal.Messages {
 		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errTransferOrder, id)
 	}
-	if !s.deletedTopics.has(id.Topic) {
+	if !s.partitions.deletedTopics.has(id.Topic) {
 		if taken, err := f.appendRecords(id, b); !taken {
 			return false, err
 		}
@@ -380,7 +375,7 @@ func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (boo
 	if err != nil {
 		return false, fmt.Errorf("sequence %d of %v from the leader: %w", frame.First, id, err)
 	}
-	if !f.repl.shard.deletedTopics.has(id.Topic) {
+	if !f.repl.shard.partitions.deletedTopics.has(id.Topic) {
 		if taken, err := f.appendRecords(id, f.splicer.add(id, fragment)); !taken {
 			return false, err
 		}
@@ -393,7 +388,7 @@ func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (boo
 // already has, and returns false if the rest has to wait.
 func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error) {
 	s := f.repl.shard
-	p := s.ensurePartition(id.Topic, id.Partition)
+	p := s.partitions.ensure(id.Topic, id.Partition)
 	var rec wal.Record
 	for f.payloadOffset < len(b) {
 		n, err := wal.DecodeRecord(b[f.payloadOffset:], &rec)
@@ -405,7 +400,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
 				errTransferOrder, rec.Sequence, id, p.lastAppendedSeq+1)
 		case rec.Sequence == p.lastAppendedSeq+1:
-			f.awaitsDiskSpace = !f.ignoreFullDisk && f.repl.exceedsFreeDiskSpace(n)
+			f.awaitsDiskSpace = !f.ignoreFullDisk && s.space.lacksRoomForPeer(n)
 			if f.awaitsDiskSpace || s.storeLoop.pendingWritebackBytes.Load() > s.cfg.MaxWritebackLagBytes {
 				return false, nil
 			}
@@ -438,10 +433,10 @@ func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d",
 			errTransferOrder, frame.Stream.Kind, frame.Next)
 	}
-	if s.deletedTopics.has(frame.Stream.Topic) {
+	if s.partitions.deletedTopics.has(frame.Stream.Topic) {
 		return true, nil
 	}
-	p := s.ensurePartition(frame.Stream.Topic, frame.Stream.Partition)
+	p := s.partitions.ensure(frame.Stream.Topic, frame.Stream.Partition)
 	if uint64(p.lastAppendedSeq)+1 >= frame.Next {
 		return true, nil
 	}
@@ -549,7 +544,7 @@ func (f *catchupReceiver) sealCatchupRound(p wal.LogPosition) bool {
 		s.handleAppendError(err)
 		return false
 	}
-	s.countFlushReason()
+	s.flushPolicy.countRound(s.inline.running())
 	if s.journal.SealRound() == nil {
 		return false
 	}

@@ -13,7 +13,8 @@ import (
 // Open recovers the journal and its store. The shard itself handles the deduplication snapshot and the message records.
 // It passes all other snapshots and records to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
-	s.dir, s.bytesPerJournalFile, s.bytesPerRunFile = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
+	s.dir = o.Store.Dir
+	s.space.bytesPerJournalFile, s.space.bytesPerRunFile = o.Journal.FileBytes, o.Journal.Runs.FileBytes
 	o.Deleted, o.Superseded = s.topicIDRecycler.isDeleted, s.topicIDRecycler.isSuperseded
 	open := func() (err error) {
 		s.journal, rec, err = s.storeLoop.open(o, recoveryHandler{s, h})
@@ -78,22 +79,22 @@ func (s *Shard) InitFromRecovery(epoch wal.Epoch, rec *wal.Recovery) {
 		case wal.Metadata:
 			s.metaSeq = last
 		case wal.Messages:
-			p := s.ensurePartition(id.Topic, id.Partition)
-			s.partitionMemory.charge(p)
+			p := s.partitions.ensure(id.Topic, id.Partition)
+			s.partitions.memory.charge(p)
 			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = last, last, rec.LastTimes[id]
 		case wal.Replica: // this stream holds the log positions of rounds, and has no sequence to restore
 		}
 	}
 	for _, q := range rec.Quarantined {
 		if q.Stream.Kind == wal.Messages {
-			p := s.ensurePartition(q.Stream.Topic, q.Stream.Partition)
+			p := s.partitions.ensure(q.Stream.Topic, q.Stream.Partition)
 			p.quarantineErrorText, p.endUnknown = quarantinedText, !q.EndKnown
 		}
 	}
 	for _, topic := range rec.Dropped {
-		s.topicsWithoutFiles.add(topic)
+		s.partitions.topicsWithoutFiles.add(topic)
 	}
-	s.dedup.LastCommittedSeq = s.committedSequence // during recovery, all records counted as committed
+	s.dedup.LastCommittedSeq = s.partitions.committedSequence // during recovery, all records counted as committed
 	table := s.coord.RestoreIncarnations(s.id, s.topicIDRecycler.savedIncarnationState.Incarnations, rec.DedupVerified)
 	s.topicIDRecycler.savedIncarnationState.Incarnations, s.storeLoop.incarnations = table, table
 }
@@ -106,8 +107,7 @@ func (s *Shard) MarkDeletedTopics(lastTopic uint16) {
 	s.dedup.DropTopics(isGone)
 	for topic := range int(lastTopic) {
 		if id := uint16(topic + 1); isGone(id) {
-			s.deletedTopics.add(id)
-			s.topicsWithoutFiles.add(id)
+			s.partitions.markDeleted(id)
 			s.storeLoop.segmentStore.KnowDeleted(id)
 		}
 	}
@@ -120,7 +120,7 @@ func (s *Shard) WithholdDedupSnapshots() { s.topicIDRecycler.tableUnknown = true
 // RaiseNextSequence raises a partition's next sequence to the value of first, and reports whether it had been lower. If
 // keep is set, the partition's existing segments stay until they are trimmed.
 func (s *Shard) RaiseNextSequence(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
-	p := s.ensurePartition(topic, partition)
+	p := s.partitions.ensure(topic, partition)
 	if p.lastAppendedSeq+1 >= first {
 		return false, nil
 	}

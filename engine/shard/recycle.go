@@ -85,8 +85,7 @@ func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purge
 func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 	s := r.shard
 	for _, id := range ids {
-		s.deletedTopics.remove(id)
-		s.topicsWithoutFiles.remove(id)
+		s.partitions.reopen(id)
 		s.publishTimer.stats.Topics.Forget(id) // publishes that were in flight at the deletion may have been timed
 	}
 	r.adoptingTable = false

@@ -32,8 +32,8 @@ func (r *localRefill) advanceCopying() bool {
 			return true
 		}
 		switch id := r.remainingPartitions[0]; {
-		case s.deletedTopics.has(id.Topic) || s.topicsWithoutFiles.has(id.Topic) ||
-			s.ensurePartition(id.Topic, id.Partition).quarantineErrorText != "":
+		case s.partitions.deletedTopics.has(id.Topic) || s.partitions.topicsWithoutFiles.has(id.Topic) ||
+			s.partitions.ensure(id.Topic, id.Partition).quarantineErrorText != "":
 			r.advanceToNextPartition()
 		case r.unappendedRecordData == nil:
 			r.readKeptRecords(id)
@@ -62,7 +62,7 @@ func (r *localRefill) listPartitions() {
 // readKeptRecords asks the store for a partition's next records, from the damaged segments that it has kept.
 func (r *localRefill) readKeptRecords(id wal.StreamID) {
 	s := r.receiver.repl.shard
-	next := s.ensurePartition(id.Topic, id.Partition).lastAppendedSeq + 1
+	next := s.partitions.ensure(id.Topic, id.Partition).lastAppendedSeq + 1
 	r.awaitsStore = true
 	if r.firstSequence == 0 {
 		r.firstSequence = next

@@ -89,7 +89,7 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	if f := &s.inFlightRounds; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
 		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
 	}
-	s.countFlushReason()
+	s.flushPolicy.countRound(s.inline.running())
 	round := s.journal.SealRound()
 	if round == nil {
 		s.fail(errors.New("the journal rejected a round despite having capacity"))
@@ -155,8 +155,8 @@ func (r *replication) advanceCommit() {
 	}
 	handedOver, urgent := r.handOverCommitted(commit)
 	if storedBytes := r.storeFlushed(); handedOver || storedBytes > 0 {
-		s.flushClients()
-		s.scheduleWakeups(storedBytes, urgent)
+		s.responder.flush()
+		s.waker.schedule(storedBytes, urgent)
 	}
 	r.role.onCommitted(commit)
 }
@@ -177,7 +177,7 @@ func (r *replication) handOverCommitted(commit replica.Index) (handedOver, urgen
 			break
 		}
 		s.publishTimer.onCommitted(&e.timing)
-		s.markCommitted(e.repl.round)
+		s.partitions.markCommitted(e.repl.round, false)
 		if mutant.Is("respond-before-hand-over") && !e.repl.flushed {
 			s.respondCommitted(e)
 			continue
@@ -219,7 +219,7 @@ func (r *replication) storeFlushed() (bytes int) {
 func (r *replication) exposeUncommitted(round *wal.Round) {
 	if !slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
 		round.Retain()
-		r.shard.scheduleWakeups(0, r.shard.coord.CommitRound(r.shard.id, round))
+		r.shard.waker.schedule(0, r.shard.coord.CommitRound(r.shard.id, round))
 	}
 }
 
@@ -286,7 +286,7 @@ func (s *Shard) applyPeerRound(r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind == wal.Messages && s.deletedTopics.has(e.Stream.Topic) {
+		if e.Stream.Kind == wal.Messages && s.partitions.deletedTopics.has(e.Stream.Topic) {
 			continue
 		}
 		switch e.Stream.Kind {
@@ -295,7 +295,7 @@ func (s *Shard) applyPeerRound(r *wal.Round) {
 		case wal.Metadata:
 			s.metaSeq = max(s.metaSeq, e.Last())
 		case wal.Messages:
-			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
+			p := s.partitions.ensure(e.Stream.Topic, e.Stream.Partition)
 			p.lastAppendedSeq = max(p.lastAppendedSeq, e.Last())
 			for records := wal.Records(r.Data(e)); records.Next(&rec); {
 				if !mutant.Is("windows-forgotten") {

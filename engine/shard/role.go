@@ -94,7 +94,7 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 	}
 	r.shard.journal.Discard()
 	if len(r.peerIDs) > 0 { // without followers, every commit needs this node's write
-		r.shard.writesBehind = true
+		r.shard.flushPolicy.writesBehind = true
 		r.shard.journal.SetBacklog(r.shard.cfg.MaxUnflushedBytes + unflushedReserveBytes)
 	}
 	r.topicDropRoundIndex = 0
@@ -247,7 +247,7 @@ func (s *Shard) SetReadOnly(why *port.Refusal) {
 // they caused have reached the clients' connections.
 func (s *Shard) RunAfterResponsesFlushed(done func()) {
 	s.post(func() {
-		s.flushClients()
+		s.responder.flush()
 		done()
 	})
 }

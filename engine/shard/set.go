@@ -158,7 +158,7 @@ func (set Set) AnyInboxHasWork() bool {
 // FlushHeldRecords makes the shards write the ledger records that wait for a round. Any goroutine may call it.
 func (set Set) FlushHeldRecords() {
 	for _, s := range set {
-		if !s.heldRecords.isEmpty() {
+		if !s.proposalIntake.held.isEmpty() {
 			s.post(func() {}) // see inboxMessage.needsRound
 		}
 	}
@@ -169,7 +169,7 @@ func (set Set) FlushHeldRecords() {
 // cannot miss a publish that advances meanwhile.
 func (set Set) AllPublishesCommitted() bool {
 	for _, s := range set {
-		queued, g := s.queueUsage.total.Used() > 0 || !s.heldRecords.isEmpty(), &s.repl.progress
+		queued, g := s.queueUsage.total.Used() > 0 || !s.proposalIntake.held.isEmpty(), &s.repl.progress
 		g.mu.Lock()
 		open := g.hasUnsealedRecords.Load() || g.logProgress.Commit < g.logProgress.Last
 		g.mu.Unlock()

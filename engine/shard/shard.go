@@ -49,27 +49,6 @@ type inboxMessage struct {
 	fn        func()
 }
 
-// partition is a shard's state of one partition.
-type partition struct {
-	stream wal.StreamID
-	// lastAppendedSeq is the highest sequence appended, lastCommittedSeq the highest that is durable and visible.
-	lastAppendedSeq, lastCommittedSeq wal.Sequence
-	// lastTimestampMs is the timestamp of the last record; timestamps never decrease.
-	lastTimestampMs uint64
-	dueTimeAssigner dueTimeAssigner
-	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
-	// producer.
-	cachedProducerWindow *producer.Window
-	// quarantineErrorText is the error text for publishes while the partition is quarantined, and otherwise empty.
-	// Publishes are refused because damaged files may hide which sequence comes next.
-	quarantineErrorText string
-	// endUnknown is set if damage hides where the partition ends, so lastAppendedSeq and lastCommittedSeq may be too
-	// low.
-	endUnknown       bool
-	memoryCharged    bool // see partitionMemory
-	openTxnProducers txnProducerEpochs
-}
-
 // damagedLeaderText is the error text for publishes to a damaged partition. It is used until another node takes over,
 // or until this node decides to keep leading.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
@@ -92,47 +71,36 @@ type Shard struct {
 	done      chan struct{}
 	// started is set once the shard has opened its device.
 	started bool
-	// dir holds the shard's files. bytesPerJournalFile is the size of one journal file, and bytesPerRunFile is the size
-	// of one run file. A "run file" receives the records of a busy partition in place of the journal, and later becomes
-	// a segment. Those records are thus written only once.
-	dir                                  string
-	bytesPerJournalFile, bytesPerRunFile int64
+	// dir holds the shard's files.
+	dir string
 
-	// Other goroutines read the fields of this group.
-	queueUsage             *queueUsage
-	heldRecords            heldRecords
-	sharedJournalUsedBytes atomic.Int64 // bytes of the journal in use
-	// volume is shared with the other shards on the same device.
-	volume     *volume
-	failure    atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
-	stats      shardStats
-	deviceRef  runloop.DeviceRef
-	journalLag journalLag
-	pulse      loopwatch.Pulse // counts the loop's progress, to detect a stall
+	// Other goroutines use the fields of this group.
+	queueUsage     *queueUsage
+	proposalIntake proposalIntake
+	space          diskSpace
+	failure        atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
+	stats          shardStats
+	deviceRef      runloop.DeviceRef
+	journalLag     journalLag
+	pulse          loopwatch.Pulse // counts the loop's progress, to detect a stall
 
 	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
 	turnMu      sync.Mutex
-	inlineState inlineTurnState
+	inline      inlineTurns
 	flushPolicy flushPolicy
 
 	// repl is the shard's replication state. It is nil on a standalone broker.
 	repl *replication
 
-	disk    runloop.Device
-	journal *wal.Journal
-	// writesBehind is set from the moment that the shard leads followers. No thread then waits for the journal's
-	// writes. It is never cleared, because an engine that has led is reopened before it follows.
-	writesBehind       bool
-	dedup              *producer.Dedup
-	topicIDRecycler    topicIDRecycler
-	partitionsByTopic  [][]*partition // by topic id, by partition
-	partitionMemory    partitionMemory
-	deletedTopics      topicSet     // deleted topics, whose publishes and records may still arrive
-	topicsWithoutFiles topicSet     // deletedTopics, plus those whose deletion may be uncommitted
-	ledgerSeq          wal.Sequence // sequence of the last ledger record appended
-	metaSeq            wal.Sequence // sequence of the last metadata record appended
-	epoch              wal.Epoch
+	disk            runloop.Device
+	journal         *wal.Journal
+	dedup           *producer.Dedup
+	topicIDRecycler topicIDRecycler
+	partitions      partitionTable
+	ledgerSeq       wal.Sequence // sequence of the last ledger record appended
+	metaSeq         wal.Sequence // sequence of the last metadata record appended
+	epoch           wal.Epoch
 	// closing is set when the shard must finish what is queued and stop. loopEnded is set once it has done so.
 	closing, loopEnded bool
 	// lastStoredRound is the newest round that the store was given.
@@ -144,71 +112,53 @@ type Shard struct {
 	lastUnwrittenRecoveredRound wal.RoundNumber
 	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64
-	// bytesSinceWake counts the bytes that were handed to the coordinator and the store since both were last woken.
-	// wakeCoordAndStoreAt is the deadline for waking them, or 0 if there is none.
-	bytesSinceWake      int
-	wakeCoordAndStoreAt time.Duration
+	waker           waker
 
 	publishBacklog     publishBacklog
-	proposals          container.Deque[*proposal] // records that wait to be appended, ahead of publishes
-	journalFullSince   time.Duration              // when the first proposal found the journal full, or 0
-	atomicWriteBacklog atomicWriteQueue           // atomic writes that wait to be appended
-	spareInboxSlice    []inboxMessage             // the slice of the last inbox drain, kept for reuse
+	proposalBacklog    proposalBacklog
+	atomicWriteBacklog atomicWriteQueue // atomic writes that wait to be appended
+	spareInboxSlice    []inboxMessage   // the slice of the last inbox drain, kept for reuse
 
 	gatheringRound pendingRound                  // the round being filled
 	inFlightRounds container.Deque[pendingRound] // sealed rounds that the store does not have yet
 	commitWaiters  commitWaiters
 	simulatedSleep runloop.SimulatedSleep // the sleep between turns when a simulation steps the loop
 	publishTimer   publishTimer
+	responder      responder
 
-	freeResponseLists [][]pendingResponse // emptied slices for reuse
-	pendingOKBatch    okResponseBatch     // OKs not yet passed to their client
-	clientsToFlush    []port.Client       // clients with responses to flush
-	scratchFrame      []byte
-	scratchRecord     wal.Record
-	partAppender      partAppender
-	nowMs             uint64 // wall-clock time at which appendBacklogs last began
+	scratchRecord wal.Record
+	partAppender  partAppender
+	nowMs         uint64 // wall-clock time at which fillRound last began to append
 }
 
 // New returns the shard for the journal with the given id. The caller must call Open next.
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
-		done: make(chan struct{}), volume: newVolume("", id),
-		dedup:           producer.NewDedup(producer.MaxDedupBytes),
-		publishTimer:    newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
-		queueUsage:      newQueueUsage(id, cfg.Memory, cfg.TopicName),
-		partitionMemory: partitionMemory{cfg.PartitionAccount, cfg.TopicName},
+		done:         make(chan struct{}),
+		dedup:        producer.NewDedup(producer.MaxDedupBytes),
+		publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		queueUsage:   newQueueUsage(id, cfg.Memory, cfg.TopicName),
 	}
 	s.publishTimer.stats.OldestWrite.Reset(cfg.Now)
-	s.flushPolicy = flushPolicy{shard: id, slowDisk: &cfg.slowDiskDetector, contention: &cfg.contention}
-	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
-	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)
-	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[inboxMessage](s.deviceRef.Wake)
+	s.topicIDRecycler.shard, s.storeLoop = s, newStoreLoop(s)
+	s.proposalIntake = proposalIntake{inbox: s.inbox, failure: &s.failure}
+	s.space = diskSpace{cfg: cfg, store: s.storeLoop, volume: newVolume("", id)}
+	s.flushPolicy = flushPolicy{shard: id, slowDisk: &cfg.slowDiskDetector, contention: &cfg.contention}
+	s.inline = inlineTurns{cfg: cfg, turnMu: &s.turnMu, inbox: s.inbox, policy: &s.flushPolicy}
+	s.waker = waker{shard: id, now: cfg.Now, coord: s.coord, storeInbox: s.storeLoop.inbox, inline: &s.inline}
+	s.responder = responder{timer: &s.publishTimer, refusedCount: &s.stats.RefusedPublishCount}
+	s.publishBacklog = publishBacklog{fairqueue.New[*topicRequestSpan](cfg.FullRoundBytes), s}
+	s.proposalBacklog.shard, s.atomicWriteBacklog.shard = s, s
+	s.partitions.memory = partitionMemory{cfg.PartitionAccount, cfg.TopicName}
+	s.partitions.incarnations = &s.topicIDRecycler.savedIncarnationState.Incarnations
+	s.partitions.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	return s
 }
 
 // post queues f to run in the shard's next turn.
 func (s *Shard) post(f func()) { s.inbox.Push(inboxMessage{kind: msgRunFunc, fn: f}) }
-
-// ensurePartition returns the state of a partition, and creates that state on first use.
-func (s *Shard) ensurePartition(topic, index uint16) *partition {
-	for int(topic) >= len(s.partitionsByTopic) {
-		s.partitionsByTopic = append(s.partitionsByTopic, nil)
-	}
-	parts := s.partitionsByTopic[topic]
-	for int(index) >= len(parts) {
-		parts = append(parts, nil)
-	}
-	s.partitionsByTopic[topic] = parts
-	p := parts[index]
-	if p == nil {
-		p = &partition{stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: index}}
-		parts[index] = p
-	}
-	return p
-}
 
 // run is the shard's goroutine. It sends the result of its start on ready.
 func (s *Shard) run(ready chan<- error) {
@@ -239,7 +189,10 @@ func (s *Shard) openDevice() error {
 		return fmt.Errorf("shard %d: %w", s.id, err)
 	}
 	s.disk = d
-	s.inlineState.executor, _ = d.(inlineExecutor)
+	// Recovery is over, so s.journal and s.repl no longer change.
+	s.inline.attach(s.journal, d)
+	s.flushPolicy.view = flushView{now: s.cfg.Now, delivery: s.coord, journal: s.journal, repl: s.repl}
+	s.space.journal, s.space.repl = s.journal, s.repl
 	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
@@ -313,7 +266,7 @@ func (s *Shard) loop() {
 			time.Sleep(10 * time.Millisecond) // the error may persist
 		}
 		s.inbox.Awake()
-		s.flushClients()
+		s.responder.flush()
 	}
 }
 
@@ -324,17 +277,11 @@ func (s *Shard) runTurn() (progress bool, next time.Duration) {
 	s.topicIDRecycler.advanceAnnouncement()
 	s.fillRound()
 	s.submitRounds()
-	s.flushClients() // send the OKs that need no flush now, because Poll may block in the write
+	s.responder.flush() // send the OKs that need no flush now, because Poll may block in the write
 	now := s.cfg.Now()
-	s.updateSpaceLimits(now)
+	s.space.updateLimits(now)
 	next = s.journal.Step(now)
-	if s.wakeCoordAndStoreAt != 0 {
-		if now >= s.wakeCoordAndStoreAt {
-			s.wakeCoordAndStore()
-		} else {
-			next = min(next, s.wakeCoordAndStoreAt)
-		}
-	}
+	next = min(next, s.waker.wakeIfDue(now))
 	progress = s.disk.Poll() > 0
 	if err := s.journal.Err(); err != nil && s.failure.Load() == nil {
 		s.fail(err) // a write that belongs to no round has failed
@@ -342,9 +289,9 @@ func (s *Shard) runTurn() (progress bool, next time.Duration) {
 	if s.repl != nil {
 		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
-	s.flushClients()
+	s.responder.flush()
 	if !progress && s.closing && s.hasNoPendingWork() {
-		s.wakeCoordAndStore()
+		s.waker.wake()
 		if s.repl == nil && s.journal.Err() == nil {
 			// Nothing is in flight, so the deduplication snapshot is valid up to the journal's last round. That
 			// includes the START rounds, which the journal writes by itself. After a journal error this step is
@@ -356,6 +303,17 @@ func (s *Shard) runTurn() (progress bool, next time.Duration) {
 		s.loopEnded = true
 	}
 	return progress, next
+}
+
+// waitForWork sleeps until a disk operation completes, the shard is woken, or the deadline in the parameter next
+// arrives. If possible, other threads may run the shard's turns inline meanwhile.
+func (s *Shard) waitForWork(next time.Duration) error {
+	timeout := s.sleepTimeout(next)
+	if timeout != 0 && !s.mustPoll() && s.inline.allowedDuringSleep() {
+		return s.inline.sleep(next)
+	}
+	_, err := s.disk.Wait(timeout)
+	return err
 }
 
 // sleepTimeout returns how long the shard may sleep.
@@ -372,14 +330,17 @@ const blockedWorkPollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
-	return s.closing || s.topicIDRecycler.phase != announceIdle || !s.publishBacklog.Empty() || s.proposals.Len() > 0 ||
-		s.atomicWriteBacklog.Len() > 0 || (s.repl != nil && s.repl.role.awaitsJournal())
+	return s.closing || s.topicIDRecycler.phase != announceIdle || s.hasBacklog() ||
+		(s.repl != nil && s.repl.role.awaitsJournal())
+}
+
+func (s *Shard) hasBacklog() bool {
+	return !s.publishBacklog.Empty() || s.proposalBacklog.Len() > 0 || s.atomicWriteBacklog.Len() > 0
 }
 
 func (s *Shard) hasNoPendingWork() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishBacklog.Empty() && s.proposals.Len() == 0 && s.atomicWriteBacklog.Len() == 0 && records == 0 &&
-		s.journal.InFlight() == 0
+	return !s.hasBacklog() && records == 0 && s.journal.InFlight() == 0
 }
 
 // drainInbox moves the inbox into the backlogs.
@@ -390,7 +351,7 @@ func (s *Shard) drainInbox() {
 		s.publishBacklog.BeginRound()
 	}
 	roundComing := records > 0 || !s.publishBacklog.Empty() || s.atomicWriteBacklog.Len() > 0 || s.closing
-	items, joined := s.heldRecords.drainWith(s.inbox, s.spareInboxSlice, roundComing)
+	items, joined := s.proposalIntake.held.drainWith(s.inbox, s.spareInboxSlice, roundComing)
 	if joined {
 		s.onHeldRecordsJoined()
 	}
@@ -400,7 +361,7 @@ func (s *Shard) drainInbox() {
 		case msgPublish:
 			s.publishBacklog.addBatch(m.batch)
 		case msgPropose:
-			s.proposals.Push(m.proposal)
+			s.proposalBacklog.Push(m.proposal)
 		case msgAtomicWrite:
 			s.atomicWriteBacklog.Push(m.write)
 		case msgTrimJournal:
@@ -413,8 +374,8 @@ func (s *Shard) drainInbox() {
 			m.fn()
 			s.pulse.Beat()
 		case msgQuarantine:
-			if !s.deletedTopics.has(m.topic) {
-				s.ensurePartition(m.topic, m.partition).quarantineErrorText = quarantinedText
+			if !s.partitions.deletedTopics.has(m.topic) {
+				s.partitions.ensure(m.topic, m.partition).quarantineErrorText = quarantinedText
 			}
 		case msgPeerFrame:
 			s.repl.role.handleFrame(m.frame)
@@ -429,26 +390,21 @@ func (s *Shard) drainInbox() {
 // that are already in flight still commit, and are removed together with the topics' files.
 func (s *Shard) dropTopicState(topics ...uint16) {
 	for _, topic := range topics {
-		s.deletedTopics.add(topic)
-		s.topicsWithoutFiles.add(topic)
+		s.partitions.drop(topic)
 		s.publishTimer.stats.Topics.Forget(topic)
-		if int(topic) < len(s.partitionsByTopic) {
-			s.partitionMemory.release(s.partitionsByTopic[topic])
-			s.partitionsByTopic[topic] = nil
-		}
 	}
 	if s.repl != nil {
 		s.repl.onTopicDropped()
 	}
-	s.dedup.DropTopics(s.deletedTopics.has)
-	s.cfg.OnTopicsDropped(s.id, s.deletedTopics.has)
+	s.dedup.DropTopics(s.partitions.deletedTopics.has)
+	s.cfg.OnTopicsDropped(s.id, s.partitions.deletedTopics.has)
 }
 
 // rollBackDedup removes uncommitted messages from the deduplication state, because other messages may get their
 // sequences.
 func (s *Shard) rollBackDedup() {
 	windows := s.newDedup()
-	if err := windows.LoadSnapshot(s.dedup.Snapshot(s.committedSequence)); err != nil {
+	if err := windows.LoadSnapshot(s.dedup.Snapshot(s.partitions.committedSequence)); err != nil {
 		s.fail(err)
 		return
 	}
@@ -457,13 +413,8 @@ func (s *Shard) rollBackDedup() {
 
 func (s *Shard) newDedup() *producer.Dedup {
 	d := producer.NewDedup(producer.MaxDedupBytes)
-	d.LastCommittedSeq = s.committedSequence
+	d.LastCommittedSeq = s.partitions.committedSequence
 	return d
-}
-
-// committedSequence returns a partition's last committed sequence.
-func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
-	return s.ensurePartition(id.Topic, id.Partition).lastCommittedSeq
 }
 
 // saveDedupSnapshot has the store save the committed part of the deduplication state. The snapshot is labelled as valid
@@ -473,9 +424,5 @@ func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
 		return
 	}
 	s.storeLoop.saveSnapshot(wal.SnapshotDedup, uint64(round),
-		s.topicIDRecycler.savedIncarnationState.Wrap(s.dedup.Snapshot(s.committedSequence)))
-}
-
-func partitionStream(topic, partition uint16) wal.StreamID {
-	return wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
+		s.topicIDRecycler.savedIncarnationState.Wrap(s.dedup.Snapshot(s.partitions.committedSequence)))
 }

@@ -24,7 +24,7 @@ func TestShard_AFullJournalIsGivenTimeToBeEmptied(t *testing.T) {
 	now := time.Hour
 	s := bareShard(&now)
 	for i, want := range []bool{true, true, false, false} {
-		if got := s.keepWaitingForTrim(); got != want {
+		if got := s.proposalBacklog.keepWaitingForTrim(); got != want {
 			t.Errorf("after %d halves of the time: %v", i, got)
 		}
 		now += fullJournalWaitTimeout / 2

@@ -12,7 +12,6 @@ import (
 type shardStats struct {
 	CommittedRoundCount, CommittedRecordCount, RoundBytes, HeldRoundCount,
 	DuplicatePublishCount, RefusedPublishCount, EvictedWindowCount atomic.Uint64
-	RoundCountByFlushReason [flushReasonCount]atomic.Uint64
 }
 
 func (st *shardStats) countCommitted(r *wal.Round) {
@@ -37,7 +36,7 @@ func (s *Shard) Stats() port.ShardStats {
 	}
 	st.RoundsByFlushReason = make(map[string]uint64, flushReasonCount)
 	for reason := range flushReasonCount {
-		st.RoundsByFlushReason[reason.String()] = c.RoundCountByFlushReason[reason].Load()
+		st.RoundsByFlushReason[reason.String()] = s.flushPolicy.roundCounts[reason].Load()
 	}
 	if s.repl != nil {
 		st.Replicas = s.repl.replicaStats()

@@ -126,7 +126,7 @@ func (l *storeLoop) postQuery(f func()) bool {
 }
 
 // addRound queues a committed round and takes over the caller's reference to it. It does not wake the store; see
-// Shard.scheduleWakeups.
+// waker.schedule.
 func (l *storeLoop) addRound(r *wal.Round) {
 	l.pendingWritebackBytes.Add(int64(r.Bytes()))
 	if !l.inbox.PushQuietly(storeMessage{kind: storeAddRound, round: r}) {
@@ -217,7 +217,7 @@ func (l *storeLoop) keyIndexOptions() wal.KeyOptions {
 			t, ok := l.cfg.Coordinator.Registry().Topic(topic)
 			return ok && t.Index, ok
 		},
-		Room: l.shard.lastFreeDiskBytes,
+		Room: l.shard.space.lastFreeBytes,
 	}
 }
 

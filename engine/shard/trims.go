@@ -51,7 +51,7 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 }
 
 func (l *storeLoop) mustDelayTrims() bool {
-	return l.trimHoldState.activeBackupCount > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
+	return l.trimHoldState.activeBackupCount > 0 && l.shard.space.lastFreeBytes() >= minFreeBytesToDelayTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.

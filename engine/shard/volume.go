@@ -25,9 +25,9 @@ type volume struct {
 
 	// journalBytes is the sum of the shards' sharedJournalUsedBytes.
 	journalBytes atomic.Int64
-	// foundFullBy is the shard that has logged the device as full, or nil. Only that shard logs the recovery, because the
-	// others may not have measured the device since.
-	foundFullBy atomic.Pointer[Shard]
+	// foundFullBy identifies the shard that has logged the device as full, or is nil. Only that shard logs the
+	// recovery, because the others may not have measured the device since.
+	foundFullBy atomic.Pointer[diskSpace]
 }
 
 func newVolume(dir string, shardID int) *volume {
@@ -41,15 +41,15 @@ func newVolume(dir string, shardID int) *volume {
 }
 
 // logFullness logs when the device of a standalone broker becomes nearly full, and when it has recovered by half of the
-// reserve. free is the space for messages, as s has measured it.
-func (v *volume) logFullness(s *Shard, free int64) {
+// reserve. free is the space for messages, as d has measured it.
+func (v *volume) logFullness(d *diskSpace, free int64) {
 	switch {
-	case free < 0 && v.foundFullBy.CompareAndSwap(nil, s):
-		s.cfg.Log.Warn("a disk is nearly full, and its shards refuse publishes; free space in its directory",
+	case free < 0 && v.foundFullBy.CompareAndSwap(nil, d):
+		d.cfg.Log.Warn("a disk is nearly full, and its shards refuse publishes; free space in its directory",
 			logevent.NodeDiskFull.Attr(), "dir", v.dir, "shards", v.shardIDs)
-	case free >= s.cfg.DiskReserveBytes/2 && v.foundFullBy.Load() == s:
+	case free >= d.cfg.DiskReserveBytes/2 && v.foundFullBy.Load() == d:
 		v.foundFullBy.Store(nil)
-		s.cfg.Log.Info("a disk has free space again", logevent.NodeDiskRecovered.Attr(), "dir", v.dir, "bytes", free)
+		d.cfg.Log.Info("a disk has free space again", logevent.NodeDiskRecovered.Attr(), "dir", v.dir, "bytes", free)
 	}
 }
 
@@ -57,7 +57,7 @@ func (v *volume) logFullness(s *Shard, free int64) {
 func (set Set) assignVolumes() {
 	byDevice := map[uint64]*volume{}
 	for _, s := range set {
-		s.volume = newVolume(s.dir, s.id)
+		s.space.volume = newVolume(s.dir, s.id)
 		var st unix.Stat_t
 		if !s.cfg.Simulated { // a simulation has one disk
 			if err := unix.Stat(s.dir, &st); err != nil {
@@ -67,9 +67,9 @@ func (set Set) assignVolumes() {
 		}
 		if shared := byDevice[st.Dev]; shared != nil {
 			shared.shardIDs = append(shared.shardIDs, s.id)
-			s.volume = shared
+			s.space.volume = shared
 		}
-		byDevice[st.Dev] = s.volume
+		byDevice[st.Dev] = s.space.volume
 	}
 }
 
@@ -77,7 +77,7 @@ func (set Set) assignVolumes() {
 func (set Set) Devices() iter.Seq[port.DeviceStats] {
 	return func(yield func(port.DeviceStats) bool) {
 		for _, s := range set {
-			if s.volume.shardIDs[0] == s.id && !yield(set.DeviceOf(s.id)) {
+			if s.space.volume.shardIDs[0] == s.id && !yield(set.DeviceOf(s.id)) {
 				return
 			}
 		}
@@ -86,10 +86,10 @@ func (set Set) Devices() iter.Seq[port.DeviceStats] {
 
 // DeviceOf describes the device of a shard. Each shard measures the free space by itself, and the least result counts.
 func (set Set) DeviceOf(shard int) port.DeviceStats {
-	v := set[shard].volume
+	v := set[shard].space.volume
 	d := port.DeviceStats{Dir: v.dir, Shards: v.shardIDs, FreeBytes: -1, BytesForMessages: math.MaxInt64}
 	for _, id := range v.shardIDs {
-		if free := set[id].lastFreeDiskBytes(); free < d.BytesForMessages {
+		if free := set[id].space.lastFreeBytes(); free < d.BytesForMessages {
 			d.BytesForMessages, d.FreeBytes = free, set[id].storeLoop.freeBytes.Load()
 		}
 	}

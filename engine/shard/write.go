@@ -17,6 +17,7 @@ import (
 // delay the ledger records of ACKs.
 type atomicWriteQueue struct {
 	container.Deque[*port.Write]
+	shard *Shard
 	// headMissedLastRound is set if the first write did not fit the last round, or had to pause. It goes first in the
 	// next one.
 	headMissedLastRound bool
@@ -25,7 +26,7 @@ type atomicWriteQueue struct {
 	paused bool
 	// lightBytesInPause counts the light writes that have passed the current pause.
 	lightBytesInPause int
-	scratchAppends    []wal.Append // reused by appendWriteRecords
+	scratchAppends    []wal.Append // reused by appendRecords
 }
 
 func (q *atomicWriteQueue) setPaused(paused bool) {
@@ -41,91 +42,58 @@ func (q *atomicWriteQueue) mustPause(w *port.Write, roundBytes int) bool {
 	return q.paused && (w.Size() > fairqueue.LightBytesPerTopic(roundBytes) || q.lightBytesInPause >= roundBytes)
 }
 
-// fillRound fills the gathering round from all backlogs.
-func (s *Shard) fillRound() {
-	s.atomicWriteBacklog.setPaused(s.mustPauseBulkWrites())
-	if s.atomicWriteBacklog.headMissedLastRound {
-		if records, _ := s.journal.Gathered(); records == 0 {
-			s.atomicWriteBacklog.headMissedLastRound = false
-			s.appendAtomicWrites()
-		}
-	}
-	s.appendBacklogs()
-	s.appendAtomicWrites()
-}
-
-// unflushedReserveBytes is how far quiet topics and ACKs may take a leader beyond Config.MaxUnflushedBytes. It exceeds
-// the largest round, because the last bulk write before the pause may be that large.
-const unflushedReserveBytes = 24 << 20
-
-// mustPauseBulkWrites reports whether writeback, a leader's journal or its commits lag, or publishes are throttled for a
-// follower's catch-up.
-func (s *Shard) mustPauseBulkWrites() bool {
-	unwritten, l := s.storeLoop.pendingWritebackBytes.Load(), s.repl.leader()
-	if s.writesBehind {
-		waiting := s.journal.UnflushedBytes()
-		if l != nil {
-			waiting = max(waiting, l.uncommittedBytes())
-		}
-		if waiting > s.cfg.MaxUnflushedBytes {
-			return true
-		}
-		unwritten += waiting // they stay in memory until their writeback too
-	}
-	return unwritten > s.cfg.MaxWritebackLagBytes || (l != nil && l.mustThrottlePublishes())
-}
-
-// appendAtomicWrites appends or refuses writes until one has to wait.
-func (s *Shard) appendAtomicWrites() {
-	for s.atomicWriteBacklog.Len() > 0 && !(s.atomicWriteBacklog.headMissedLastRound && mutant.Is("write-split")) {
-		w := *s.atomicWriteBacklog.Front()
-		refusal, wait := s.appendAtomicWrite(w)
+// appendAll appends or refuses writes until one has to wait.
+func (q *atomicWriteQueue) appendAll() {
+	for q.Len() > 0 && !(q.headMissedLastRound && mutant.Is("write-split")) {
+		w := *q.Front()
+		refusal, wait := q.appendWrite(w)
 		if wait {
 			return
 		}
-		s.atomicWriteBacklog.Pop()
+		q.Pop()
 		if refusal != nil {
 			w.Refuse(refusal)
 		}
 	}
 }
 
-// appendAtomicWrite tries to add w to the gathering round. It returns a refusal if w is refused. The result wait is
+// appendWrite tries to add w to the gathering round. It returns a refusal if w is refused. The result wait is
 // true if w must be retried later. On success it returns nil and false.
-func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
-	if r := s.checkAtomicWrite(w); r != nil {
+func (q *atomicWriteQueue) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
+	s := q.shard
+	if r := q.check(w); r != nil {
 		return r, false
 	}
-	full := s.spaceRefusal()
+	full := s.space.refusal()
 	switch {
 	case w.AllowOnFullDisk:
 	case full != nil && w.ReclaimsSpace:
-		if !s.fitsInReserve(w) {
+		if !s.space.fitsInReserve(w) {
 			s.storeLoop.requestSweep() // until a sweep, data counts both in the journal and in segments
 			return full, false
 		}
 	case full != nil:
 		return full, false
-	case s.atomicWriteBacklog.mustPause(w, s.cfg.FullRoundBytes):
-		s.atomicWriteBacklog.headMissedLastRound = true
+	case q.mustPause(w, s.cfg.FullRoundBytes):
+		q.headMissedLastRound = true
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
-	err := s.appendWriteRecords(w)
+	err := q.appendRecords(w)
 	switch {
 	case err == nil:
 		_, after := s.journal.Gathered()
 		if l := s.repl.leader(); l != nil {
 			l.chargeThrottle(after - before)
 		}
-		if q := &s.atomicWriteBacklog; q.paused && !w.AllowOnFullDisk {
+		if q.paused && !w.AllowOnFullDisk {
 			q.lightBytesInPause += after - before
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
 		return port.NewRefusal(protocol.CodeInternal, err.Error()), false
 	}
-	s.atomicWriteBacklog.headMissedLastRound = errors.Is(err, wal.ErrRoundFull)
+	q.headMissedLastRound = errors.Is(err, wal.ErrRoundFull)
 	s.handleAppendError(err)
 	if full != nil && errors.Is(err, wal.ErrJournalFull) {
 		return full, false
@@ -133,35 +101,37 @@ func (s *Shard) appendAtomicWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	return nil, true
 }
 
-// checkAtomicWrite returns why the shard or one of w's partitions takes no records, or nil.
-func (s *Shard) checkAtomicWrite(w *port.Write) *port.Refusal {
+// check returns why the shard or one of w's partitions takes no records, or nil.
+func (q *atomicWriteQueue) check(w *port.Write) *port.Refusal {
+	s := q.shard
 	if f := s.publishRefusal(); f != nil {
 		return f
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
-		if code, text := s.checkPartitionWritable(m.Topic, m.Partition, m.Incarnation); code != 0 {
+		if code, text := q.checkPartition(m.Topic, m.Partition, m.Incarnation); code != 0 {
 			return &port.Refusal{Code: code, Text: text, MessageIndex: i}
 		}
-		if refusal := s.partitionMemory.admit(s.ensurePartition(m.Topic, m.Partition)); refusal != nil {
+		if refusal := s.partitions.memory.admit(s.partitions.ensure(m.Topic, m.Partition)); refusal != nil {
 			refusal.MessageIndex = i
 			return refusal
 		}
 	}
 	for _, st := range w.GateChanges {
-		if code, text := s.checkPartitionWritable(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
+		if code, text := q.checkPartition(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
 			return port.NewRefusal(code, text)
 		}
 	}
 	return nil
 }
 
-// checkPartitionWritable returns an error code and text if a partition accepts no records, and otherwise the code 0.
-func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
-	if s.deletedTopics.has(topic) || incarnation != s.topicIDRecycler.incarnationOf(topic) {
+// checkPartition returns an error code and text if a partition accepts no records, and otherwise the code 0.
+func (q *atomicWriteQueue) checkPartition(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
+	s := q.shard
+	if s.partitions.isGone(topic, incarnation) {
 		return protocol.CodeUnknownTopic, port.TopicDeletedText
 	}
-	switch text := s.ensurePartition(topic, partition).quarantineErrorText; {
+	switch text := s.partitions.ensure(topic, partition).quarantineErrorText; {
 	case text == "", s.storeLoop.hiddenTopicDamage.damagedBeforeSequence(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
@@ -171,12 +141,13 @@ func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint
 	}
 }
 
-// appendWriteRecords assigns sequences to the records of w and appends them. On an error it rolls the sequences back.
-func (s *Shard) appendWriteRecords(w *port.Write) error {
-	list, value, nowMs := s.atomicWriteBacklog.scratchAppends[:0], w.Changes.Bytes(), s.cfg.WallMs()
+// appendRecords assigns sequences to the records of w and appends them. On an error it rolls the sequences back.
+func (q *atomicWriteQueue) appendRecords(w *port.Write) error {
+	s := q.shard
+	list, value, nowMs := q.scratchAppends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
-		part, rec := s.ensurePartition(m.Topic, m.Partition), m.Record
+		part, rec := s.partitions.ensure(m.Topic, m.Partition), m.Record
 		rec.Sequence, rec.LeaderEpoch = part.lastAppendedSeq+1, s.epoch
 		rec.TimestampMs, rec.DelayMs =
 			part.dueTimeAssigner.assignTimestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
@@ -192,7 +163,7 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 		}
 		list = append(list, wal.Append{Stream: part.stream, Record: rec})
 	}
-	s.fillPartitionEnds(w)
+	s.partitions.fillPartitionEnds(w)
 	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
 		Sequence: s.ledgerSeq + 1, ProducerSeq: w.ProposalID(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
 	}})
@@ -204,15 +175,15 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	if err == nil {
 		s.ledgerSeq++
 		for i := range w.GateChanges {
-			s.setTxnGate(&w.GateChanges[i].Gate, w.GateChanges[i].Opens)
+			s.partitions.setTxnGate(&w.GateChanges[i].Gate, w.GateChanges[i].Opens)
 		}
 	} else {
 		for i := range w.Messages {
 			m := &w.Messages[i]
-			s.ensurePartition(m.Topic, m.Partition).lastAppendedSeq -= wal.Sequence(m.Record.Count())
+			s.partitions.ensure(m.Topic, m.Partition).lastAppendedSeq -= wal.Sequence(m.Record.Count())
 		}
 	}
 	clear(list)
-	s.atomicWriteBacklog.scratchAppends = list
+	q.scratchAppends = list
 	return err
 }

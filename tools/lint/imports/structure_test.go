@@ -16,9 +16,16 @@ import (
 
 const maxMethods = 150
 
-// lowerLimits are for the types that every consumer feature would otherwise add to. They include the methods of
-// parts that reach back through a pointer.
-var lowerLimits = map[string]int{"engine/delivery/ledger.Cursor": 99, "client.member": 99}
+// lowerLimits are for the types that every feature would otherwise add to.
+var lowerLimits = map[string]struct {
+	methods int
+	// withParts also counts the methods of parts that reach back through a pointer.
+	withParts bool
+}{
+	"client.member":                 {methods: 99, withParts: true},
+	"engine/delivery/ledger.Cursor": {methods: 99, withParts: true},
+	"engine/shard.Shard":            {methods: 110},
+}
 
 func TestStructure_TypesStaySmall(t *testing.T) {
 	counts := map[string]int{}
@@ -40,14 +47,14 @@ func TestStructure_TypesStaySmall(t *testing.T) {
 			name := strings.TrimPrefix(p.ImportPath, module) + "." + each.Name
 			counts[name] = len(each.Methods)
 			for _, part := range declared.Types {
-				if lowerLimits[name] > 0 && reachesBack(part, each) {
+				if lowerLimits[name].withParts && reachesBack(part, each) {
 					counts[name] += len(part.Methods)
 				}
 			}
 		}
 	}
 	for name, n := range counts {
-		if limit := cmp.Or(lowerLimits[name], maxMethods); n > limit {
+		if limit := cmp.Or(lowerLimits[name].methods, maxMethods); n > limit {
 			t.Errorf("%s has %d methods, above its limit of %d: move a job and its state to a new type", name, n, limit)
 		}
 	}
