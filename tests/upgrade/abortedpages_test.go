@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 const (
@@ -20,7 +18,7 @@ const (
 
 // Each version moves aborted ranges to disk, and the other must go on hiding their messages.
 func TestAbortedRanges_OnDiskSurviveUpgradeAndRollback(t *testing.T) {
-	forReleases(t, selected(with(feature.AbortedRanges)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, fmt.Sprint("topics create aborts --partitions ", abortedPartitions)).output(t)
 		// The ranges of one producer would be merged if they followed each other.

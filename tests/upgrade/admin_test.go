@@ -6,46 +6,36 @@ import (
 	"maps"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// routes covers every route and query parameter of the admin server, by the release that added it.
-var routes = [][]string{1: {
+// routes covers every route and query parameter of the admin server, by the first supported release that has it.
+var routes = [][]string{9: {
 	"/", "/healthz", "/broker", "/leader", "/metrics", "/missing",
 	"/topics", "/topics?leader=required",
 	"/groups", "/groups?topic=jobs", "/groups/workers", "/groups/workers?topic=jobs", "/groups/missing",
 	"/stats", "/stats?topic=jobs", "/stats?group=workers", "/stats?topic=jobs&group=workers&unsettled=listed", "/stats?topic=missing",
 	"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/symbol", "/debug/pprof/heap",
-}, 2: {
 	"/readyz", "/readyz?scope=node", "/nodes", "/features", "/ui/",
 	"/api/v1/cluster", "/api/v1/topics", "/api/v1/topics/jobs", "/api/v1/topics/missing",
 	"/api/v1/topics/jobs/partitions/0/messages", "/api/v1/topics/jobs/partitions/0/messages/1/trace",
 	"/api/v1/topics/jobs/find?key=k", "/api/v1/groups", "/api/v1/kafka-groups", "/api/v1/topics/jobs/groups/workers",
 	"/api/v1/dead-letters/workers",
-}, 3: {
 	"/api/v1/history?after=2200-01-01T00:00:00Z", "/api/v1/topics?sort=disk_bytes&contains=job",
 	"/api/v1/groups?sort=due",
 	"/api/v1/topics/jobs/messages?limit=2", "/api/v1/topics/jobs/messages?partitions=0&contains=b&value_bytes=1",
 	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
-}, 4: {
 	"/debug/settings", "/debug/stall-trace", "/groups/analytics",
 	"/api/v1/kafka-groups?topic=clicks&sort=lag", "/api/v1/kafka-groups/analytics", "/api/v1/kafka-groups/missing",
-}, 5: {
 	"/metrics?scope=totals", "/metrics?topic=job*", "/metrics?scope=unknown",
 	"/api/v1/topics/jobs/groups/workers/retries",
-}, 6: {
 	"/groups/texters", "/stats?topic=texts&group=texters", "/api/v1/topics/texts/groups/texters",
 	"/api/v1/topics/texts/groups/texters/running", "/api/v1/topics/texts/groups/texters/running?partition=0&limit=1",
-}, 7: {
 	"/api/v1/topics/texts/groups/texters/delayed",
-}, 8: {
 	"/api/v1/latency?target_ms=0", // a report's lists differ between runs, so the OpenAPI document stands for it
-}, 9: {
 	"/api/v1/groups?sort=lag_ms&topic=jobs", "/api/v1/kafka-groups?sort=lag_ms",
 }}
 
@@ -63,7 +53,7 @@ var (
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for _, top := range []topology{standalone, threeNodes} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -77,16 +67,12 @@ func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
 func adminSurface(t *testing.T, release *version, top topology, v *version) surface {
 	s, d := surface{}, release.deploy(t, top, v)
 	defer d.killAll()
-	if release.level >= feature.QueueLimits.Level {
-		seedRunningJob(d)
-		awaitOldestJob(d)
-	}
+	seedRunningJob(d)
+	awaitOldestJob(d)
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
 	d.awaitPeerClocks()
-	if release.isAtLeast(firstWithTimeLag) {
-		awaitTimeLags(d, v)
-	}
+	awaitTimeLags(d, v)
 	routes := upTo(release, routes)
 	awaitNewCensus(d, d.leader())
 	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
@@ -106,9 +92,6 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 // and the order of sorted lists come from those, so until then they may lack what was just seeded.
 func awaitNewCensus(d *deployment, i int) {
 	const route = "/api/v1/cluster"
-	if !slices.Contains(upTo(d.release, routes), route) {
-		return
-	}
 	taken := func() string {
 		var cluster struct{ Time string }
 		check(d.t, d.Node(i).FetchJSON(route, &cluster))

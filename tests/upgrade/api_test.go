@@ -15,7 +15,7 @@ const module = "github.com/mortarmq/mortarmq"
 func needAPIDiff(t *testing.T) string {
 	apidiff := os.Getenv("MORTARMQ_APIDIFF")
 	if apidiff == "" {
-		t.Skip("MORTARMQ_APIDIFF is not set; `make compat` installs apidiff and sets it")
+		t.Skip("MORTARMQ_APIDIFF is not set; `make upgrade` installs apidiff and sets it")
 	}
 	return apidiff
 }
@@ -23,7 +23,7 @@ func needAPIDiff(t *testing.T) string {
 func TestGoAPI_KeepsWhatUsersWereShown(t *testing.T) {
 	t.Parallel()
 	apidiff := needAPIDiff(t)
-	for _, release := range selected(releases) {
+	for _, release := range supported {
 		t.Run(release.name, func(t *testing.T) {
 			needSource(t, release)
 			facts := releasedFacts(t, release)

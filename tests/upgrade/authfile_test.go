@@ -17,7 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
@@ -25,12 +24,6 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
-
-// logins stands for OIDC, SCRAM, certificates and `cluster init`, which need no feature level but came with this one.
-var logins = feature.Feature{Name: "logins", Level: 4}
-
-// providerKeys likewise stands for an issuer's audience_claim and token_file.
-var providerKeys = feature.Feature{Name: "provider-keys", Level: 5}
 
 const scramPassword = "pässword"
 
@@ -77,11 +70,9 @@ func writeAuthFile(t *testing.T, release *version) *authFile {
 		"SCRAM_512": run(release, scramPassword, "hash-password"),
 		"SCRAM_256": run(current, scramPassword, "hash-password --mechanism SCRAM-SHA-256"),
 	}
-	if release.level >= providerKeys.Level {
-		tokenFile := filepath.Join(dir, "token")
-		check(t, os.WriteFile(tokenFile, []byte("for-the-issuer"), 0o600))
-		values["PROVIDER_KEYS"] = fmt.Sprintf(`, "audience_claim": "client_id", "token_file": %q`, tokenFile)
-	}
+	tokenFile := filepath.Join(dir, "token")
+	check(t, os.WriteFile(tokenFile, []byte("for-the-issuer"), 0o600))
+	values["PROVIDER_KEYS"] = fmt.Sprintf(`, "audience_claim": "client_id", "token_file": %q`, tokenFile)
 	text := os.Expand(authFileText, func(name string) string { return values[name] })
 	check(t, os.WriteFile(f.path, []byte(text), 0o600))
 	add := func(v *version, user, flags string) {
@@ -173,7 +164,7 @@ func (f *authFile) verifyLogins(n *site.Node, v *version) {
 }
 
 func TestAuthFile_MeansTheSameToBothVersions(t *testing.T) {
-	forReleases(t, selected(with(logins)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		f := writeAuthFile(t, release)
 		release.compareInterface(t, f.checked(release), f.checked(current), 40)
 
@@ -214,7 +205,7 @@ func TestAuthFile_MeansTheSameToBothVersions(t *testing.T) {
 
 // The files that the release wrote for a cluster stay valid, also after the current version has renewed them.
 func TestClusterInit_FilesWorkWithBothVersions(t *testing.T) {
-	forReleases(t, selected(with(logins)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		out, etc := filepath.Join(t.TempDir(), "prod"), filepath.Join(t.TempDir(), "etc")
 		execute(t, nil, "", release.mortarmq, "cluster", "init", "--hosts", "127.0.0.1,127.0.0.2,127.0.0.3", "--kafka",
 			"--rocketmq", "--out", out, "--config-dir", etc, "--data-dir", t.TempDir()).output(t)

@@ -5,12 +5,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
-	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		source, backup := release.deploy(t, standalone, release), t.TempDir()
 		before := writeDataset(source, "before")
 		source.cli(release, "backup "+backup).output(t)
@@ -48,7 +46,7 @@ func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
 
 // A backup job keeps its binary when the brokers are upgraded.
 func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
-	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, standalone, current), t.TempDir()
 		ds := writeDataset(d, "before")
 		d.cli(release, "backup "+backup).output(t)
@@ -61,7 +59,7 @@ func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
 
 // After a rollback, the newest backup may be one that this version made.
 func TestBackup_OfThisVersionIsRestoredByTheRelease(t *testing.T) {
-	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, fourShards, release), t.TempDir()
 		d.restart(0, current)
 		ds := writeDataset(d, "before")

@@ -31,14 +31,22 @@ var releases = []*version{
 }
 
 var (
-	// oldest is the release that knows no feature levels and only version 1 of the protocol.
-	oldest = releases[0]
-	newest = releases[len(releases)-1]
+	// supported are the releases whose nodes, clients and tools work with the working tree: 0.9.0 and later.
+	supported = releases[8:]
+	newest    = releases[len(releases)-1]
 	// current is the working tree.
 	current = &version{name: "current", level: feature.Newest}
 )
 
-const noHistory = `compat: NOT CHECKED, because this tree's git history does not contain release %s:
+// These are the feature levels of the first releases that had what the tests use.
+const (
+	kafkaLevel, backupLevel             = 2, 2
+	rocketMQLevel, compactionLevel      = 3, 3
+	logStartLevel                       = 4
+	sparseBatchLevel, operatorMarkLevel = 6, 6
+)
+
+const noHistory = `upgrade: NOT CHECKED, because this tree's git history does not contain release %s:
   - the Go API, flags, settings, routes, metrics, CLI output and exit codes
   - opening the release's data, rollback and finalize
   - mixed client and broker versions, and rolling upgrades
@@ -64,7 +72,7 @@ var root, scratch string
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if err := findSources(); err != nil {
-		fmt.Fprintln(os.Stderr, "compat:", err)
+		fmt.Fprintln(os.Stderr, "upgrade:", err)
 		os.Exit(1)
 	}
 	defer os.RemoveAll(scratch)
@@ -88,7 +96,7 @@ func findSources() (err error) {
 			return err
 		}
 	}
-	scratch, err = os.MkdirTemp("", "mortarmq-compat-")
+	scratch, err = os.MkdirTemp("", "mortarmq-upgrade-")
 	return err
 }
 
@@ -118,31 +126,9 @@ func (v *version) extract(out string) error {
 	return os.Remove(archive)
 }
 
-// allReleases is the variable that, set to 1, runs each test with every release to which it applies.
-const allReleases = "MORTARMQ_ALL_RELEASES"
-
-// selected returns the newest release in list, or all of them if allReleases is set. CI therefore takes about the same
-// time however many releases there are.
-func selected(list []*version) []*version {
-	if os.Getenv(allReleases) == "1" || len(list) == 0 {
-		return list
-	}
-	return list[len(list)-1:]
-}
-
-// with returns the releases that have a feature.
-func with(f feature.Feature) []*version {
-	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level < f.Level })
-}
-
-// below returns the releases that do not support a level.
-func below(level feature.Level) []*version {
-	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level >= level })
-}
-
-// isAtLeast reports whether a release is the given one or a later one.
-func (v *version) isAtLeast(release *version) bool {
-	return slices.Index(releases, v) >= slices.Index(releases, release)
+// belowNewestLevel returns the supported releases that cannot open finalized data.
+func belowNewestLevel() []*version {
+	return slices.DeleteFunc(slices.Clone(supported), func(v *version) bool { return v.level == feature.Newest })
 }
 
 // upTo joins the entries of a table that a release supports. Entry n has what the nth release added, counting from 1.
@@ -155,9 +141,6 @@ func upTo[T any](release *version, table [][]T) []T {
 // forReleases runs a parallel subtest for each release in list, with its programs and the working tree's built.
 func forReleases(t *testing.T, list []*version, test func(t *testing.T, release *version)) {
 	t.Parallel()
-	if len(list) == 0 {
-		t.Fatal("the test applies to no release")
-	}
 	for _, release := range slices.Backward(list) { // the newest takes longest
 		t.Run(release.name, func(t *testing.T) {
 			needRelease(t, release)

@@ -17,16 +17,12 @@ const (
 	maxBulkCalls = 300
 )
 
-// lastWithFullChecksums is 0.6.0, the last release whose checksums cover whole frames even with peer_tls.
-var lastWithFullChecksums = releases[5]
-
 // Batches to a busy partition are written from where they were encoded, and sent to followers in pieces. Each step
 // ends with a kill, after which the other version opens the data. As in the test of run files, nothing runs in parallel.
 func TestBulkBatches_ReplicateBothWaysAndOpenInTheOtherVersion(t *testing.T) {
 	for _, top := range topologies {
 		t.Run(top.name, func(t *testing.T) { exchangeBulkBatches(t, newest, top) })
 	}
-	t.Run("cluster with full checksums", func(t *testing.T) { exchangeBulkBatches(t, lastWithFullChecksums, threeNodes) })
 }
 
 func exchangeBulkBatches(t *testing.T, release *version, top topology) {

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,9 +25,9 @@ type step struct {
 	seed func(*deployment)
 }
 
-// scripts has the commands that came with each release. They run in turn, after seedDeadLetters,
+// scripts has the commands, by the first supported release that has them. They run in turn, after seedDeadLetters,
 // seedKafkaGroup and seedRetries. TEMP is an empty directory, and KAFKA is the address of the Kafka listener.
-var scripts = [][]step{1: {
+var scripts = [][]step{9: {
 	{command: "version", volatile: []int{0, 1, 2}},
 	{command: "hash-token example"},
 	{command: "broker status", volatile: []int{1, 2, 3}},
@@ -79,7 +78,6 @@ var scripts = [][]step{1: {
 	{command: "sub missing --group g", code: 4},
 	{command: "topics describe missing", code: 4},
 	{command: "groups describe missing", code: 4},
-}, 2: {
 	{command: "topics create events --partitions 1 --index"},
 	{command: "topics update events --retention 7d"},
 	{command: "groups create paid --topic events --tags paid,sent --shared --max-members 5 --idle-expiry 7d"},
@@ -104,7 +102,6 @@ var scripts = [][]step{1: {
 	{command: "topics purge events --yes"},
 	{command: "backup unfence"},
 	{command: "backup verify testdata/missing", code: 2},
-}, 3: {
 	{command: "topics create tickets -p 1"},
 	{command: "group create support -t tickets --shared --ordered --max-age 7d"},
 	{command: "groups show support --settings"},
@@ -124,7 +121,6 @@ var scripts = [][]step{1: {
 	{command: "topics update prices --kafka-config segment.ms=600000"},
 	{command: "topics info prices"},
 	{command: "pub prices x --delay 1h", code: 4, volatile: []int{2}},
-}, 4: {
 	// Whether the group workers counts as stalled by now depends on the time, so it is not listed.
 	{command: "groups create idle --topic clicks"},
 	{command: "groups describe idle"},
@@ -148,7 +144,6 @@ var scripts = [][]step{1: {
 	{command: "auth check TEMP/users.json"},
 	{command: "cluster init --hosts 127.0.0.1,127.0.0.2,127.0.0.3 --out TEMP/prod"},
 	{command: "bench --rate 100 --duration 100ms", volatile: []int{2, 3, 4, 6, 7, 8, 9}},
-}, 5: {
 	{command: "groups retries cleaners --topic chores"},
 	{command: "groups retry cleaners --topic chores", code: 2},
 	{command: "groups retry cleaners --topic chores --all --dry-run"},
@@ -162,7 +157,6 @@ var scripts = [][]step{1: {
 	{command: "broker get /missing", code: 4},
 	{command: "cluster init --add --name prod2 --hosts 127.0.0.4,127.0.0.5,127.0.0.6 --out TEMP/prod"},
 	{command: "import kafka", code: 2},
-}, 6: {
 	{command: "pub trials ends --id trial-7 --dedup 1h --delay 14d", volatile: []int{2}, seed: createTrials},
 	{command: "pub trials ends --id trial-7 --dedup 1h --delay 14d", volatile: []int{2}},
 	{command: "pub trials keyed --id trial-8 --dedup 1h --key customer-3 --murmur2", volatile: []int{2}},
@@ -185,7 +179,6 @@ var scripts = [][]step{1: {
 	{command: "cluster finalize --dry-run", volatile: []int{0}, volatileFields: []string{"feature_level"}},
 	{command: "broker accept-clock --dry-run", volatile: []int{1}},
 	{command: "import kafka open", code: 2},
-}, 7: {
 	{command: "groups create senders --topic reminders --shared --max-rate 120/h", seed: createReminders},
 	{command: "pub reminders kept --id a --dedup 1h --delay 14d", volatile: []int{2}},
 	{command: "pub reminders dropped --id b --dedup 1h --delay 14d", volatile: []int{2}},
@@ -194,7 +187,6 @@ var scripts = [][]step{1: {
 	{command: "groups delayed senders --topic reminders --match a --partition 0 --limit 1"},
 	{command: "groups delayed senders", code: 2},
 	{command: "latency --duration 0s", code: 2},
-}, 8: {
 	{command: "latency --target 11s", code: 2},
 	{command: "bench --messages 10 --partitions 2", volatile: []int{2, 3, 4}},
 	{
@@ -210,7 +202,6 @@ var scripts = [][]step{1: {
 		command:  "restore TEMP/backup --data-dir TEMP/restored --shards 2 --dry-run",
 		volatile: []int{2, 3, 4}, volatileFields: []string{"partitions", "bytes", "free_bytes"},
 	},
-}, 9: {
 	{command: "apply testdata/topics.json --check"},
 	{command: "apply testdata/topics.json"},
 	{command: "apply testdata/topics.json"},
@@ -252,7 +243,7 @@ func volatileField(name string) bool {
 }
 
 func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for _, format := range []string{"text", "json"} {
 			t.Run(format, func(t *testing.T) {
 				t.Parallel()
@@ -287,9 +278,6 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 			st.command = "--json " + st.command
 		}
 		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
-		if cli == current && broker.level < feature.RedriveToGroup.Level { // such a broker has only that kind
-			st.command = strings.Replace(st.command, "dlq redrive", "dlq redrive --all-groups", 1)
-		}
 		command := placeholders.Replace(st.command)
 		r := d.cli(cli, command)
 		if cli.level < broker.level && strings.Contains(st.command, "restore TEMP") { // the backup has the broker's level
@@ -346,7 +334,7 @@ func seedDeadLetters(d *deployment) {
 }
 
 func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		seedDeadLetters(d)
 		d.stopAll()

@@ -1,16 +1,11 @@
 package upgrade
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 // A load is a running testdata/load, built with one version's Go client.
@@ -25,7 +20,7 @@ type load struct {
 
 func startLoad(d *deployment, v *version) *load {
 	t := d.t
-	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.load(t), d.Addrs(), "load-"+v.name)}
+	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.clientProgram(t, "load"), d.Addrs(), "load-"+v.name)}
 	l.cmd.Stderr = &l.stderr
 	var err error
 	l.stdin, err = l.cmd.StdinPipe()
@@ -58,7 +53,7 @@ func (l *load) finish() {
 }
 
 func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for v, broker := range map[*version]*version{release: current, current: release} {
 			t.Run(v.name+" Go client", func(t *testing.T) {
 				t.Parallel()
@@ -79,50 +74,4 @@ func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
 			})
 		}
 	})
-}
-
-func TestClients_NewRequestsFailClearlyOnTheReleasedBroker(t *testing.T) {
-	needRelease(t, oldest)
-	d := oldest.deploy(t, standalone, oldest)
-	d.cli(oldest, "topics create jobs").output(t)
-	d.cli(oldest, "groups create workers --topic jobs").output(t)
-	c := d.dial()
-	if err := c.UpdateTopic(bounded(t), "jobs", []byte(`{"retention_ms":86400000}`)); !errors.Is(err, client.ErrBrokerTooOld) {
-		t.Errorf("UpdateTopic: got %v, want ErrBrokerTooOld", err)
-	}
-	if err := c.UpdateGroup(bounded(t), "jobs", "workers", []byte(`{"lease_ms":60000}`)); !errors.Is(err, client.ErrBrokerTooOld) {
-		t.Errorf("UpdateGroup: got %v, want ErrBrokerTooOld", err)
-	}
-}
-
-func TestAdminClient_HasTypedSettingsButNoListsOnTheReleasedBroker(t *testing.T) {
-	release := releases[1]
-	needRelease(t, release)
-	adm := admin.New(release.deploy(t, standalone, release).dial())
-	_, err := adm.CreateTopic(bounded(t), "jobs", 1, admin.TopicSettings{Retention: new(time.Hour)})
-	check(t, err)
-	if _, err := adm.Topics(bounded(t)); !errors.Is(err, client.ErrBrokerTooOld) {
-		t.Errorf("Topics: got %v, want ErrBrokerTooOld", err)
-	}
-	if _, err := adm.Groups(bounded(t), "jobs"); !errors.Is(err, client.ErrBrokerTooOld) {
-		t.Errorf("Groups: got %v, want ErrBrokerTooOld", err)
-	}
-	settings, err := adm.TopicSettings(bounded(t), "jobs")
-	check(t, err)
-	if settings.Retention == nil || *settings.Retention != time.Hour {
-		t.Errorf("TopicSettings: got %+v, want a retention of an hour", settings)
-	}
-}
-
-func TestClients_TheReleasePreservesSettingsThatItDoesNotKnow(t *testing.T) {
-	needRelease(t, oldest)
-	d := oldest.deploy(t, standalone, current)
-	d.cli(oldest, "topics create jobs").output(t)
-	_, err := d.dial().DeclareGroup(bounded(t), "jobs", "workers", client.GroupOptions{Settings: []byte(`{"ordered":true,"handover_ms":9000}`)})
-	check(t, err)
-	d.cli(oldest, "groups create workers --topic jobs --ordered").output(t)
-	d.cli(oldest, "groups set workers --topic jobs --max-attempts 9").output(t)
-	// Declaring an existing group fails unless the settings match.
-	_, err = d.dial().DeclareGroup(bounded(t), "jobs", "workers", client.GroupOptions{Settings: []byte(`{"max_attempts":9,"handover_ms":9000}`)})
-	check(t, err)
 }

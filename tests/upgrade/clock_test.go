@@ -8,18 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
-
-// brokerTime stands for clock.json and the CLOCK frame, which need no feature level but came with this one.
-var brokerTime = feature.Feature{Name: "broker-time", Level: 5}
 
 // A version that forgot a step would remove messages early by that much. Each version rewrites the file from its
 // memory, so the step stays only if it was read.
 func TestClock_KeepsItsStepsThroughUpgradeAndRollback(t *testing.T) {
 	const longStop = 72 * time.Hour
-	forReleases(t, selected(with(brokerTime)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.stopAll()
 		d.simulateStop(longStop)
@@ -71,11 +67,8 @@ func (d *deployment) readClockFile() (stored time.Time, stepped time.Duration) {
 	return time.Unix(0, file.Clock.Time), stepped
 }
 
-// awaitPeerClocks waits until every node has measured the clocks of all others, if the release reports its clock.
+// awaitPeerClocks waits until every node has measured the clocks of all others.
 func (d *deployment) awaitPeerClocks() {
-	if d.release.level < brokerTime.Level {
-		return
-	}
 	for i := range d.Nodes {
 		await.Equal(d.t, "the node has its peers' clocks", len(d.Nodes)-1, func() int {
 			var metrics strings.Builder

@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
@@ -30,7 +29,7 @@ func writeCompacted(d *deployment, prefix string) state {
 	s.run(d, "topics create @-compacted --partitions 4 --compact --compact-max-lag 1s")
 	s.publish(d, `{"key":"apple","value":"1"} {"key":"pear","value":"1"} {"key":"plum","value":"1"}
 		{"key":"apple","value":"2"} {"key":"plum","value":null}`)
-	if d.release.level >= feature.LogStart.Level {
+	if d.release.level >= logStartLevel {
 		s.verify(d)
 		s.purge(d, 1, 3) // a bound that is no survivor
 		s.purge(d, 2, 5)
@@ -94,7 +93,7 @@ func (s *compactedTopic) verify(d *deployment) {
 		s.settled = true
 	}
 	s.wantLines(d, readCompacted, s.lines()...)
-	if d.release.level >= feature.LogStart.Level {
+	if d.release.level >= logStartLevel {
 		s.verifyStarts(d)
 	}
 	_, trace := d.callAPI("GET /topics/" + s.prefix + "-compacted/partitions/3/messages/1/trace")

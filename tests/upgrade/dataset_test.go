@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -51,7 +50,8 @@ type dataset struct {
 
 // A state is stored data that came with a later feature level. It has topics and groups of its own.
 type state interface {
-	// verify checks the data against what the test wrote, before or after finish, and changes nothing.
+	// verify checks the data against what the test wrote, before or after finish, and changes nothing. It also runs
+	// against the release that wrote the data, so it must not use the working tree's Go client.
 	verify(d *deployment)
 	// finish uses the data and completes the work that was open. It can run only once.
 	finish(d *deployment)
@@ -81,15 +81,15 @@ func writeDataset(d *deployment, topic string) *dataset {
 		"groups create %[1]s-backoff --topic %[1]s --retry 24h --lease 5m",
 		"topics create %[1]s-soon --partitions 1",
 	} {
-		d.cli(d.release, fmt.Sprintf(command, topic)).output(t)
+		d.cli(d.tools, fmt.Sprintf(command, topic)).output(t)
 	}
 	// Deleting a topic causes a checkpoint, and so may the wait for compaction. Both come early, so that a killed
 	// broker leaves the rest in its journal.
 	writers := upTo(d.release, stateWriters)
-	if d.release.level >= feature.Compaction.Level {
+	if d.release.level >= compactionLevel {
 		writers = append(writers, writeCompacted)
 	}
-	if d.release.level >= feature.SparseBatches.Level {
+	if d.release.level >= sparseBatchLevel {
 		produceThinnedTopic(d, topic) // now, so that one wait for compaction serves both topics
 	}
 	for _, write := range slices.Backward(writers) {
@@ -97,47 +97,42 @@ func writeDataset(d *deployment, topic string) *dataset {
 		s.verify(d)
 		ds.states = append(ds.states, s)
 	}
-	c := d.dial()
-	defer c.Close() // without leaving the groups, so that members and leases are stored too
-	info, err := c.Lookup(bounded(t), topic)
+	conn := d.dialVersion1()
+	defer conn.Close()
+	info, err := conn.Declare(topic, partitions)
 	check(t, err)
-	ds.topicID = info.ID
+	ds.topicID = info.TopicID
 	ds.publish(1, perPartition, false)
-	ds.consume(c, ds.backoff, 4*perFate, func(m *client.Message) error {
-		if fateOf(m.Sequence) == retried {
-			return m.Nack(protocol.NackRetryLater)
-		}
-		return m.AckSync(bounded(t))
-	})
+	// The responses are in the order of the fates. The consumers do not leave, so members and leases are stored too.
+	const consumer = "-topic %s -group %s -deliveries %d %s"
+	d.respond(fmt.Sprintf(consumer, topic, ds.backoff, 4*perFate, "ack retry ack hold ack"))
 	// Three deliveries of each retried message, and one of the other messages that are due.
-	var toAck []*client.Message
-	ds.consume(c, ds.gaps, 6*perFate, func(m *client.Message) error {
-		switch f := fateOf(m.Sequence); {
-		case f == acked:
-			toAck = append(toAck, m)
-		case f == rejected:
-			return m.Nack(protocol.NackReject)
-		case f == retried && m.Attempt < 3:
-			return m.Nack(protocol.NackRetryLater)
-		}
-		return nil
-	})
-	for _, m := range toAck { // last, because a confirmed ACK shows that the partition's earlier NACKs are durable
-		check(t, m.AckSync(bounded(t)))
-	}
+	d.respond(fmt.Sprintf(consumer, topic, ds.gaps, 6*perFate, "hold retry reject hold ack"))
 	d.awaitGroup(topic, ds.gaps, perFate, perFate)
 	ds.described = ds.describe()
-	d.cli(d.release, "pub "+topic+"-soon due --delay 3s").output(t)
+	d.cli(d.tools, "pub "+topic+"-soon due --delay 3s").output(t)
 	return ds
 }
 
-// verify checks all of the dataset's state. It consumes the pending messages, so it can run only once.
+// verify checks all of the dataset's state. It completes the work that was open, so it can run only once.
 func (ds *dataset) verify() {
-	t := ds.t
 	ds.verifyMessages()
 	for _, s := range ds.states {
 		s.finish(ds.deployment)
 	}
+	ds.verifyGroups()
+	ds.verifyStates()
+}
+
+// verifyCopy is verify without finishing the states, so it can run once for each copy of the data.
+func (ds *dataset) verifyCopy() {
+	ds.verifyMessages()
+	ds.verifyGroups()
+}
+
+// verifyGroups consumes the pending messages, and checks that they are the right ones.
+func (ds *dataset) verifyGroups() {
+	t := ds.t
 	ds.awaitGroup(ds.topic, ds.gaps, perFate, perFate)
 
 	// A marker at the end of each partition shows that the broker has passed over everything that it must not deliver.
@@ -159,10 +154,9 @@ func (ds *dataset) verify() {
 	})
 	ds.awaitGroup(ds.topic, ds.gaps, 3*perFate+partitions, perFate)
 	ds.awaitGroup(ds.topic, ds.backoff, 3*perFate+partitions, 0)
-	if got := ds.cli(ds.release, "sub "+ds.topic+"-soon --group g --count 1").output(t); got != "due\n" {
+	if got := ds.cli(ds.tools, "sub "+ds.topic+"-soon --group g --count 1").output(t); got != "due\n" {
 		t.Errorf("the message with a short delay is %q", got)
 	}
-	ds.verifyStates()
 }
 
 func (ds *dataset) verifyStates() {
@@ -200,11 +194,11 @@ func (ds *dataset) verifyMessages() {
 
 // describe records the settings and dead letters, and that the deleted topic is absent.
 func (ds *dataset) describe() surface {
-	s := surface{"exit code for the deleted topic": fmt.Sprint(ds.cli(ds.release, "topics describe "+ds.topic+"-deleted").code)}
+	s := surface{"exit code for the deleted topic": fmt.Sprint(ds.cli(ds.tools, "topics describe "+ds.topic+"-deleted").code)}
 	for _, command := range []string{"groups describe --json --settings " + ds.gaps, "dlq export " + ds.gaps} {
-		s.addJSON(command, ds.cli(ds.release, command).output(ds.t), func(string) bool { return false })
+		s.addJSON(command, ds.cli(ds.tools, command).output(ds.t), func(string) bool { return false })
 	}
-	s["topic settings"], _, _ = strings.Cut(ds.cli(ds.release, "topics describe "+ds.topic).output(ds.t), "\npartition\t")
+	s["topic settings"], _, _ = strings.Cut(ds.cli(ds.tools, "topics describe "+ds.topic).output(ds.t), "\npartition\t")
 	return s
 }
 
@@ -225,8 +219,7 @@ func (ds *dataset) message(partition uint16, sequence uint64) *protocol.Pub {
 // publish sends a range of sequences to every partition, and checks whether the broker treats them as duplicates.
 func (ds *dataset) publish(first, last uint64, duplicates bool) {
 	t := ds.t
-	conn, err := harness.Dial(ds.Node(ds.leader()).ClientAddr, "compat")
-	check(t, err)
+	conn := ds.dialVersion1()
 	defer conn.Close()
 	for sequence := first; sequence <= last; sequence++ {
 		for partition := range uint16(partitions) {

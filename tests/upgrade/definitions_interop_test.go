@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/definition"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -17,7 +16,7 @@ import (
 
 // The controller is stopped while the copies are compared, because it would repair one that a broker had lost.
 func TestInteropSpreadDefinitions_SurviveUpgradeAndRollback(t *testing.T) {
-	forReleases(t, selected(with(feature.SpreadDefinitions)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for how, end := range endings {
 			t.Run(how, func(t *testing.T) {
 				t.Parallel()
@@ -66,7 +65,7 @@ func (f *fleet) awaitDefinition(attempts int) (copies []surface) {
 
 func (d *deployment) readDefinition() (c definition.Copy) {
 	await.Until(d.t, "the leader returns the definition", func() error {
-		conn, err := harness.DialRoutes(d.Node(d.leader()).ClientAddr, "compat")
+		conn, err := harness.DialRoutes(d.Node(d.leader()).ClientAddr, "upgrade")
 		check(d.t, err)
 		defer conn.Close()
 		request := protocol.Definition{Scope: protocol.DefinitionWhole, Topic: "orders"}

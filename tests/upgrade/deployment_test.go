@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
@@ -63,7 +62,8 @@ var endings = map[string]func(*deployment){"stopped": (*deployment).stopAll, "ki
 type deployment struct {
 	*site.Fixture
 	t        *testing.T
-	release  *version // the release under comparison, whose command line drives the deployment
+	release  *version // the release under comparison
+	tools    *version // whose command line and Go client write and check a dataset: at first the release
 	launched *version // of the node that was launched last
 	// repairing is set if the leader may begin a repair, during which it resets Kafka connections.
 	repairing bool
@@ -82,9 +82,9 @@ func (release *version) deploy(t *testing.T, top topology, v *version) *deployme
 // prepare returns a deployment whose nodes have not started.
 func (release *version) prepare(t *testing.T, top topology) *deployment {
 	t.Helper()
-	return &deployment{t: t, release: release, Fixture: site.Prepare(t, site.Options{
+	return &deployment{t: t, release: release, tools: release, Fixture: site.Prepare(t, site.Options{
 		Nodes: top.nodes, WebSocket: true,
-		Kafka: release.level >= feature.Kafka.Level, RocketMQ: release.level >= rocketMQListener.Level,
+		Kafka: release.level >= kafkaLevel, RocketMQ: release.level >= rocketMQLevel,
 		Config: site.Config{"shards": top.shards, "segment_max_bytes": 1 << 20}, // segments roll over during a test
 	})}
 }
@@ -93,7 +93,7 @@ func (release *version) prepare(t *testing.T, top topology) *deployment {
 func (d *deployment) launch(i int, v *version) {
 	d.t.Helper()
 	d.Nodes[i].Binary, d.launched = v.mortard, v
-	if v == oldest {
+	if v == releases[0] {
 		delete(d.Nodes[i].Config, "tail_bytes") // a default of the fixture that this release refuses
 	}
 	d.Launch(i)
@@ -174,6 +174,22 @@ func (d *deployment) get(route string) string {
 func (d *deployment) dial() *client.Client {
 	d.t.Helper()
 	return site.Dial(d.t, d.Addrs())
+}
+
+// dialVersion1 connects to the leader with version 1 of the protocol, which every release speaks.
+func (d *deployment) dialVersion1() *harness.Conn {
+	d.t.Helper()
+	conn, err := harness.Dial(d.Node(d.leader()).ClientAddr, "upgrade")
+	check(d.t, err)
+	d.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// respond runs testdata/consumer with these arguments, which are split at spaces.
+func (d *deployment) respond(args string) {
+	d.t.Helper()
+	program := d.tools.clientProgram(d.t, "consumer")
+	execute(d.t, nil, "", program, strings.Fields("-server "+d.Addrs()+" "+args)...).output(d.t)
 }
 
 // awaitGroup waits until a group has acknowledged and dead-lettered exactly these numbers of messages.

@@ -29,7 +29,7 @@ type pair struct {
 
 // Both clusters lose their leaders at the same time, so a busy machine slows the released pairs too.
 func TestFailover_MixedVersionsAreAsFastAsTheRelease(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		kits := map[*version]*clientapp.Kit{}
 		for _, v := range []*version{release, current} {
 			var err error
@@ -92,7 +92,7 @@ func (d *deployment) startPairs(v *version, kit *clientapp.Kit) (pairs []*pair) 
 		addrs[clientapp.Go] = append(addrs[clientapp.Go], d.Nodes[id].ClientAddr)
 		addrs[clientapp.JavaScript] = append(addrs[clientapp.JavaScript], d.Nodes[id].WebSocketAddr)
 	}
-	if _, err := exec.LookPath("node"); err != nil || v == oldest { // its JavaScript client cannot reconnect
+	if _, err := exec.LookPath("node"); err != nil {
 		delete(addrs, clientapp.JavaScript)
 	}
 	for language := range addrs {

@@ -9,10 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-var firstWithDryRun = releases[5]
-
 func TestFinalize_ADryRunChecksAndLeavesRollbackPossible(t *testing.T) {
-	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
+	forReleases(t, belowNewestLevel(), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		awaitDryRun := func(code int, text string) {
 			await.Until(t, "the dry run reports "+text, func() error {
@@ -23,11 +21,7 @@ func TestFinalize_ADryRunChecksAndLeavesRollbackPossible(t *testing.T) {
 				return nil
 			})
 		}
-		if release.isAtLeast(firstWithDryRun) {
-			awaitDryRun(0, "upgrade every node") // like the real run, which would finalize the release's own level
-		} else {
-			awaitDryRun(4, "upgrade every node")
-		}
+		awaitDryRun(0, "upgrade every node") // like the real run, which would finalize the release's own level
 		d.stopAll()
 		d.startAll(current)
 		awaitDryRun(0, fmt.Sprintf("would rise from %d to %d", release.level, feature.Newest))

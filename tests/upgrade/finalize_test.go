@@ -11,32 +11,26 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// needsNewestLevel is a command that uses a feature of the newest level.
+const needsNewestLevel = "topics create hashed --key-hash murmur2"
+
 func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
-	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
+	forReleases(t, belowNewestLevel(), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
 				d := release.deploy(t, top, release)
 				ds := writeDataset(d, "before")
-				if release == oldest {
-					d.wantFinalizeRefused("upgrade")
-				}
 				d.stopAll()
 
 				d.startAll(current)
 				d.awaitLevel(release.level)
-				for _, err := range d.useNewFeatures(ds.topic) {
-					if release.level >= feature.GroupHandover.Level {
-						check(t, err)
-					} else if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
-						t.Fatalf("a new feature before finalize: got %v, want an error that names the command", err)
-					}
+				if r := d.cli(current, needsNewestLevel); r.code != 4 || !strings.Contains(r.stderr, "mortarmq cluster finalize") {
+					t.Fatalf("a new feature before finalize: got %+v, want an error that names the command", r)
 				}
 				l := startLoad(d, release)
 				for range 2 { // repeating it is harmless
@@ -44,7 +38,7 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 				}
 				l.awaitProgress()
 				l.finish()
-				check(t, errors.Join(d.useNewFeatures(ds.topic)...))
+				d.cli(current, needsNewestLevel).output(t)
 				d.killAll()
 				for i := range d.Nodes {
 					d.wantReleaseRefused(i)
@@ -59,13 +53,12 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 }
 
 func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
-	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
+	forReleases(t, belowNewestLevel(), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
-		if release != oldest { // an old leader finalizes its own level, and the command must not look complete
-			r := d.cli(current, "cluster finalize")
-			if r.output(t) != fmt.Sprintln(release.level) || !strings.Contains(r.stderr, "upgrade every node") {
-				t.Errorf("finalizing with the release as leader: %+v", r)
-			}
+		// An old leader finalizes its own level, and the command must not look complete.
+		r := d.cli(current, "cluster finalize")
+		if r.output(t) != fmt.Sprintln(release.level) || !strings.Contains(r.stderr, "upgrade every node") {
+			t.Errorf("finalizing with the release as leader: %+v", r)
 		}
 		d.stopAll()
 		d.startAll(current)
@@ -86,23 +79,14 @@ func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 	})
 }
 
-// belowAndAtNewestLevel returns releases that finalized data refuses, and the newest one if it accepts such data.
-func belowAndAtNewestLevel() []*version {
-	list := selected(below(feature.Newest))
-	if newest.level == feature.Newest {
-		list = append(list, newest)
-	}
-	return list
-}
-
 func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
-	forReleases(t, belowAndAtNewestLevel(), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
 				d := release.deploy(t, top, current)
 				d.cli(current, "topics create jobs").output(t)
-				check(t, errors.Join(d.useNewFeatures("jobs")...))
+				d.cli(current, needsNewestLevel).output(t)
 				d.awaitLevel(feature.Newest)
 				d.cli(current, "pub jobs job").output(t)
 				d.stopAll()
@@ -120,7 +104,7 @@ func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
 }
 
 func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
-	forReleases(t, belowAndAtNewestLevel(), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		ds := writeDataset(d, "before")
 		d.stopAll()
@@ -174,16 +158,6 @@ func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
 	})
 }
 
-// useNewFeatures creates a group with each setting that needs level 2.
-func (d *deployment) useNewFeatures(topic string) (errs []error) {
-	c := d.dial()
-	for _, setting := range []string{"handover_ms", "idle_expiry_ms"} {
-		_, err := c.DeclareGroup(bounded(d.t), topic, setting, client.GroupOptions{Settings: fmt.Appendf(nil, `{%q:600000}`, setting)})
-		errs = append(errs, err)
-	}
-	return errs
-}
-
 // awaitLevel waits until `cluster features` shows the level as finalized, and as persisted on every node.
 func (d *deployment) awaitLevel(want feature.Level) {
 	d.t.Helper()
@@ -217,12 +191,7 @@ func (d *deployment) wantReleaseRefused(i int) {
 	before := checksums(t, d.Node(i).DataDir)
 	d.launch(i, d.release)
 	check(t, d.Node(i).AwaitExit(await.Limit))
-	refusal := regexp.MustCompile(`layout.json has format 2|replica.mmrs has format version 2`)
-	if d.release != oldest {
-		refusal = regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
-		// Such a release may come to the version of an index file first.
-		refusal = regexp.MustCompile(refusal.String() + `|\.mqi has format version 2, .*: upgrade`)
-	}
+	refusal := regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
 	if log := d.Node(i).Log(); !refusal.MatchString(log) {
 		t.Errorf("the release did not name the newer format:\n%s", log)
 	}

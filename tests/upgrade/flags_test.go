@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 var (
@@ -27,14 +25,12 @@ func defaultIn(help string) string {
 }
 
 func TestFlags_CommandsKeepTheirFlagsAndDefaults(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		released, next := surface{}, surface{}
 		addCommand(t, released, release.mortarmq, "")
 		addCommand(t, next, current.mortarmq, "")
-		if release.level >= feature.SpreadTopics.Level {
-			addCommand(t, released, release.mortarctl(t), "")
-			addCommand(t, next, current.mortarctl(t), "")
-		}
+		addCommand(t, released, release.mortarctl(t), "")
+		addCommand(t, next, current.mortarctl(t), "")
 		release.compareInterface(t, released, next, 500)
 	})
 }
@@ -59,14 +55,10 @@ func addCommand(t *testing.T, s surface, program, command string) {
 }
 
 func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		defaults := daemonDefaults(t, release)
 		next := daemonDefaults(t, current)
 		next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed
-		// Like false, auto verifies every fetch, so it affects only speed.
-		if defaults["kafka-sendfile"] == "false" && next["kafka-sendfile"] == "auto" {
-			next["kafka-sendfile"] = "false"
-		}
 		release.compareInterface(t, defaults, next, 44)
 		release.compareInterface(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
 	})

@@ -9,13 +9,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// httpScripts calls every operation that changes something, by the release that added it. A line
+// httpScripts calls every operation that changes something, by the first supported release that has it. A line
 // is "METHOD path body". RECEIPT is the last receipt received.
-var httpScripts = [][]string{2: {
+var httpScripts = [][]string{9: {
 	`PUT /topics/mail {"partitions":1,"settings":{"retention_ms":86400000}}`,
 	`PUT /topics/mail {"partitions":2}`,
 	`PATCH /topics/mail {"settings":{"index":true}}`,
@@ -34,7 +33,6 @@ var httpScripts = [][]string{2: {
 	`DELETE /topics/mail/groups/idle`,
 	`DELETE /topics/mail`,
 	`POST /topics/mail/messages {"messages":[{"value":"lost"}]}`,
-}, 3: {
 	`PUT /topics/prices {"partitions":1,"settings":{"compact":true,"compact_min_lag_ms":3600000}}`,
 	`GET /topics/prices`,
 	`PUT /topics/tasks {"partitions":1}`,
@@ -52,7 +50,6 @@ var httpScripts = [][]string{2: {
 	`POST /topics/tasks/partitions/1/purge {"before":2,"dry_run":true}`,
 	`POST /topics/tasks/partitions/1/purge {"all":true}`,
 	`DELETE /topics`,
-}, 4: {
 	`POST /topics/clicks/kafka-groups/analytics/reset {"to":"earliest","dry_run":true}`,
 	`POST /topics/clicks/kafka-groups/analytics/reset {"to":"latest","partition":0}`,
 	`POST /topics/clicks/kafka-groups/reports/reset {"to":"earliest"}`,
@@ -61,7 +58,6 @@ var httpScripts = [][]string{2: {
 	`DELETE /topics/clicks/kafka-groups/reports`,
 	`DELETE /kafka-groups/analytics`,
 	`DELETE /kafka-groups/analytics`,
-}, 5: {
 	`GET /topics/chores/groups/cleaners/retries?limit=2`,
 	`POST /topics/chores/groups/cleaners/retry {"all":true,"dry_run":true}`,
 	`POST /topics/chores/groups/cleaners/retry {"partition":0,"sequence":1}`,
@@ -69,7 +65,6 @@ var httpScripts = [][]string{2: {
 	`POST /topics/chores/groups/cleaners/dead-letter {"partition":0,"sequence":2,"force":true}`,
 	`POST /topics/clicks/purge {"dry_run":true}`,
 	`POST /topics/clicks/purge {}`,
-}, 6: {
 	`PUT /topics/texts {"partitions":1}`,
 	`POST /topics/texts/messages?dedup_ms=3600000 {"messages":[{"id":"a","value":"one"},{"id":"b","value":"two"}]}`,
 	`POST /topics/texts/messages?dedup_ms=3600000 {"messages":[{"id":"a","value":"again"}]}`,
@@ -86,21 +81,15 @@ var httpScripts = [][]string{2: {
 	`GET /topics/texts/partitions/0/messages/1/trace`,
 	`POST /clock/accept {"dry_run":true}`,
 	`POST /clock/accept {}`,
-}, 7: {
 	`PUT /topics/reminders {"partitions":1}`,
 	`PUT /topics/reminders/groups/senders {}`,
 	`GET /topics/reminders/groups/senders/delayed?partition=0&limit=1&match=a`,
-}, 8: {
-	// It added only fields and parameters, which the OpenAPI document has.
-}, 9: {
-	// It added no operation.
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
 
 func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
-	// The HTTP API came in the same release as the Kafka listener.
-	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		released := httpSurface(release.deploy(t, standalone, release))
 		release.compareInterface(t, released, httpSurface(release.deploy(t, standalone, current)), 150)
 	})
@@ -148,11 +137,9 @@ func httpSurface(d *deployment) surface {
 			}
 		}
 	}
-	if d.release.level >= 3 { // from then on the document types every field
-		for name, object := range document.Components.Schemas {
-			for field, property := range object.Properties {
-				s.addSchema("OpenAPI "+name+"."+field, property)
-			}
+	for name, object := range document.Components.Schemas {
+		for field, property := range object.Properties {
+			s.addSchema("OpenAPI "+name+"."+field, property)
 		}
 	}
 	return s

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -52,12 +51,9 @@ func (release *version) reportBreak(t *testing.T, report string) {
 	}
 }
 
-// changelog is empty for the first releases, which had none.
 func (v *version) changelog(t *testing.T) string {
 	text, err := os.ReadFile(filepath.Join(v.source, "CHANGELOG.md"))
-	if !errors.Is(err, fs.ErrNotExist) {
-		check(t, err)
-	}
+	check(t, err)
 	return string(text)
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 // A jobQueue is a topic and a work queue of the same name, whose leases outlast a test.
@@ -103,16 +102,14 @@ var jobPromises = []jobPromise{
 	{"ids", "", holdIDs},
 	{"cancellations", "", cancelJobs},
 	{"rate", `"max_rate_per_minute":1`, limitTheRate},
-	{"go", `"max_in_flight":1`, fillTheOnlySlot(goWorker, true)},
-	{"http", `"max_in_flight":1`, fillTheOnlySlot(httpWorker, true)},
-	{"rocketmq", `"max_in_flight":1`, fillTheOnlySlot(rocketMQWorker, true)},
-	{"go-v5", `"max_in_flight":1`, fillTheOnlySlot(releasedWorker(releaseWithoutSavedLeases), false)},
-	{"go-v6", `"max_in_flight":1`, fillTheOnlySlot(releasedWorker(releaseWithSavedLeases), true)},
+	{"go", `"max_in_flight":1`, fillTheOnlySlot(goWorker)},
+	{"http", `"max_in_flight":1`, fillTheOnlySlot(httpWorker)},
+	{"rocketmq", `"max_in_flight":1`, fillTheOnlySlot(rocketMQWorker)},
+	{"released-go", `"max_in_flight":1`, fillTheOnlySlot(releasedWorker(newest))},
 }
 
 func TestJobs_KeepTheirPromisesThroughPlannedChanges(t *testing.T) {
-	needSource(t, releaseWithoutSavedLeases)
-	releaseWithSavedLeases.skipIfMissing(t)
+	needSource(t, newest)
 	current.needPrograms(t)
 	for _, change := range plannedChanges {
 		t.Run(change.name, func(t *testing.T) {
@@ -210,7 +207,7 @@ func limitTheRate(q jobQueue) func(plannedChange) {
 
 // fillTheOnlySlot has a worker run a job in a queue that allows one. Afterwards a rival must get nothing until that job
 // is finished. If the worker has lost the job, the rival must get one job, without waiting for the lease to expire.
-func fillTheOnlySlot(take jobWorker, outlastsRestart bool) func(jobQueue) func(plannedChange) {
+func fillTheOnlySlot(take jobWorker) func(jobQueue) func(plannedChange) {
 	return func(q jobQueue) func(plannedChange) {
 		q.publish(runningJob)
 		finish := take(q)
@@ -218,7 +215,7 @@ func fillTheOnlySlot(take jobWorker, outlastsRestart bool) func(jobQueue) func(p
 			q.publish("second", "third")
 			rival := q.join()
 			q.awaitLimit(q.name, q.name, "max_in_flight", 1)
-			keepsJob := !change.endsLeases && (outlastsRestart || change.name != "restart")
+			keepsJob := !change.endsLeases
 			if keepsJob {
 				refusal := client.ErrMessageInFlight
 				if change.name == "purge" {
@@ -233,21 +230,4 @@ func fillTheOnlySlot(take jobWorker, outlastsRestart bool) func(jobQueue) func(p
 			q.awaitLimit(q.name, q.name, "max_in_flight", 1)
 		}
 	}
-}
-
-// The worker's pauses between attempts to reconnect grow so long that the restarted broker removes its member.
-func TestSoakJobs_AKeyIsFreeSoonAfterALongStopOfItsReleasedWorkersBroker(t *testing.T) {
-	testsize.Soak(t)
-	needSource(t, releaseWithoutSavedLeases)
-	current.needPrograms(t)
-	d := current.deploy(t, standalone, current)
-	q := jobQueue{d, "transfers", d.dial()}
-	d.wantAPI(`PUT /topics/transfers {"partitions":1}`)
-	d.wantAPI("PUT " + q.route() + ` {"settings":{"shared":true,"ordered":true,"lease_ms":3600000}}`)
-	d.publishTransfer("alice", runningJob)
-	releasedWorker(releaseWithoutSavedLeases)(q)
-	d.stopAll()
-	time.Sleep(20 * time.Second)
-	d.startAll(current)
-	httpWorker(q)()
 }

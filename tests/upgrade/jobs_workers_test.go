@@ -16,9 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// The Go clients of releases 0.5.0 and 0.6.0. The first cannot keep a job through the restart of a standalone broker.
-var releaseWithoutSavedLeases, releaseWithSavedLeases = releases[4], releases[5]
-
 // runningJob is the value of the job that a jobWorker takes.
 const runningJob = "running"
 
@@ -37,7 +34,7 @@ func goWorker(q jobQueue) func() {
 
 func releasedWorker(v *version) jobWorker {
 	return func(q jobQueue) func() {
-		cmd := exec.CommandContext(q.t.Context(), v.worker(q.t), q.Addrs(), q.name, q.name)
+		cmd := exec.CommandContext(q.t.Context(), v.clientProgram(q.t, "worker"), q.Addrs(), q.name, q.name)
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		stdin, err := cmd.StdinPipe()

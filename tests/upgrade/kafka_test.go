@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 const (
@@ -96,7 +94,7 @@ func (s *kafkaState) finish(d *deployment) {
 }
 
 func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
-	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		versions := func(v *version) surface {
 			s, d := surface{}, release.deploy(t, standalone, v)
 			for _, key := range askKafka[*kmsg.ApiVersionsResponse](d, &kmsg.ApiVersionsRequest{}).ApiKeys {
@@ -112,7 +110,7 @@ func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
 
 // Clients stop at a topic whose id changes under them.
 func TestKafkaTopicIDs_SurviveAnUpgrade(t *testing.T) {
-	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create events").output(t)
 		want := kafkaTopicID(d, "events")

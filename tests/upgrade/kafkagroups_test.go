@@ -7,30 +7,24 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// seedKafkaGroup creates topic clicks and the Kafka group analytics, which has read one of its three messages, if the
-// release can manage such groups.
+// seedKafkaGroup creates topic clicks and the Kafka group analytics, which has read one of its three messages.
 func seedKafkaGroup(d *deployment) {
-	if d.release.level >= feature.KafkaGroupTypes.Level {
-		d.cli(d.release, "topics create clicks --partitions 1").output(d.t)
-		d.cli(d.release, "pub clicks a b c").output(d.t)
-		commitOffset(d, &kmsg.OffsetCommitRequest{Group: "analytics", Generation: -1}, "clicks", 0, 1)
-	}
+	d.cli(d.release, "topics create clicks --partitions 1").output(d.t)
+	d.cli(d.release, "pub clicks a b c").output(d.t)
+	commitOffset(d, &kmsg.OffsetCommitRequest{Group: "analytics", Generation: -1}, "clicks", 0, 1)
 }
 
 // awaitKafkaGroup waits until node i has what seedKafkaGroup has stored.
 func awaitKafkaGroup(d *deployment, i int) {
-	if d.release.level >= feature.KafkaGroupTypes.Level {
-		d.awaitStored(i, "clicks", 3)
-		await.True(d.t, "the node has the Kafka group", func() bool {
-			var metrics strings.Builder
-			err := d.Node(i).Fetch("/metrics", &metrics)
-			return err == nil && strings.Contains(metrics.String(), `mortarmq_kafka_group_lag{group="analytics"`)
-		})
-	}
+	d.awaitStored(i, "clicks", 3)
+	await.True(d.t, "the node has the Kafka group", func() bool {
+		var metrics strings.Builder
+		err := d.Node(i).Fetch("/metrics", &metrics)
+		return err == nil && strings.Contains(metrics.String(), `mortarmq_kafka_group_lag{group="analytics"`)
+	})
 }
 
 // commitOffset completes req, which names the group and the member, and sends it.

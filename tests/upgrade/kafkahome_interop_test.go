@@ -12,14 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // Each version is the home of the other. The controller is stopped meanwhile, because it would repair what a broker
 // had lost.
 func TestInteropKafkaHome_SurvivesUpgradeRollbackAndFinalize(t *testing.T) {
-	forReleases(t, selected(with(feature.KafkaHome)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		c := startKafkaCluster(t, release)
 		c.stopController()
 		c.verify()

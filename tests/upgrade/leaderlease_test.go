@@ -1,20 +1,15 @@
 package upgrade
 
 import (
-	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 )
 
-// lastWithoutStatedLease is 0.8.0, the last release that does not tell its peers its lease_ms.
-var lastWithoutStatedLease = releases[7]
-
 // The leader relies on its own lease whatever its followers have, so they must wait that long before they replace it.
-func TestLeaderLease_AShorterOneWaitsForAnOlderLeaderAndRollsBack(t *testing.T) {
+func TestLeaderLease_AShorterOneWaitsForALeaderOfTheRelease(t *testing.T) {
 	const lease = 3 * time.Second
-	forReleases(t, []*version{lastWithoutStatedLease}, func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.prepare(t, threeNodes)
 		for _, n := range d.Nodes {
 			n.Config["lease_ms"] = lease.Milliseconds()
@@ -23,17 +18,6 @@ func TestLeaderLease_AShorterOneWaitsForAnOlderLeaderAndRollsBack(t *testing.T) 
 		load := startShardLoad(d, threeNodes.shards, 400*time.Millisecond)
 		order := d.leaderLast()
 		followers, old := order[:2], order[2]
-		for _, i := range followers {
-			d.restart(i, current)
-			_, err := os.Stat(filepath.Join(d.Nodes[i].DataDir, "lease-3000ms"))
-			check(t, err)
-		}
-		// The older release must not mind the record of the lease.
-		d.Stop(followers[0])
-		execute(t, nil, "", release.mortarmq, "dump", "--check", d.Nodes[followers[0]].DataDir).output(t)
-		d.launch(followers[0], release)
-		d.awaitHealthy()
-		d.restart(followers[0], current)
 		for _, i := range followers {
 			d.Nodes[i].Config["lease_ms"] = 200
 			d.restart(i, current)

@@ -6,14 +6,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
 // Each version stops while two workers run a job, and the other must keep that job's key for them. A Go worker's lease
 // is saved with its member, and an HTTP worker's with a token for its receipt.
 func TestSavedLeases_KeepTheirKeysThroughUpgradeAndRollback(t *testing.T) {
-	forReleases(t, selected(with(feature.SavedLeases)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.wantAPI(`PUT /topics/transfers {"partitions":1}`)
 		for _, group := range []string{"native", "http"} {
@@ -45,7 +44,7 @@ func TestSavedLeases_KeepTheirKeysThroughUpgradeAndRollback(t *testing.T) {
 // The release finds the advisory leases that the current version has saved. They must neither delay a job nor use an
 // attempt.
 func TestAdvisoryLeases_HoldNoJobBackAfterARollback(t *testing.T) {
-	forReleases(t, selected(with(feature.SavedLeases)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.wantAPI(`PUT /topics/transfers {"partitions":1}`)
 		createQueue(d, "transfers", "queue", `"ordered":false`)

@@ -42,32 +42,30 @@ var plantings = []struct {
 		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
-	{"storage", "TestData/009a351/standalone_stopped|Rolling/009a351/cluster|Finalize_Enables/009a351/standalone", []plant{
+	{"storage", "SoakData/NEWEST/standalone|Rolling.*UnderLoad/NEWEST/cluster|Finalize_Enables/NEWEST/standalone", []plant{
 		{"engine/shard/producer", "ProducerID: s.ProducerID,", "ProducerID: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
-		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
+		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got .*code:0`},
 	}},
 	// The working tree agrees with itself on these, so only a comparison with the release finds them.
-	{"level 4", "TestData_Survives/022c80a9/standalone_stopped|TestAuthFile/022c80a9", []plant{
+	{"formats", "SoakData/NEWEST/standalone|TestAuthFile/NEWEST", []plant{
 		{"net/kafka/internal/groups", "&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack,",
 			"&m.Rack, &m.ClientID, &m.Host, &m.User, &m.InstanceID,", `member first #0.RackID: is "string static"`},
 		{"cmd/mortard/internal/broker", "append([]byte(rulesRequest), digest[:]...)", "digest[:]", `for different rules`},
 	}},
-	{"wire", "Clients_Work/009a351/Go", []plant{
-		{"net/native", "version == protocol.WireVersion ||", "false ||", `the 009a351 client's load failed`},
-		{"client/internal/link", "protocol.WireVersion, token)", "protocol.WireVersion2, token)",
-			`the current client's load failed`},
+	{"wire", "TestVersion1", []plant{
+		{"net/native", "version == protocol.WireVersion ||", "false ||", `connect to .*(?i:version)`},
 	}},
 }
 
 // The guard runs in a child process, whose go commands see the planted breaks through an overlay. The working tree is not changed.
 func TestSoakGuard_ReportsPlantedBreaks(t *testing.T) {
-	needSource(t, oldest)
+	needSource(t, newest)
 	for _, p := range plantings {
 		t.Run(p.name, func(t *testing.T) {
 			tests := strings.ReplaceAll(p.tests, "NEWEST", newest.name)
 			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+tests)
-			guard.Env = append(os.Environ(), harness.BinariesVariable+"=", allReleases+"=1",
+			guard.Env = append(os.Environ(), harness.BinariesVariable+"=",
 				"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+writeOverlay(t, p.plants))
 			out, err := guard.CombinedOutput()
 			if err == nil {

@@ -3,7 +3,7 @@ package upgrade
 import (
 	"bytes"
 	"crypto/sha256"
-	_ "embed"
+	"embed"
 	"errors"
 	"fmt"
 	"os"
@@ -15,33 +15,25 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-//go:embed testdata/load/main.go
-var loadSource []byte
-
-//go:embed testdata/worker/main.go
-var workerSource []byte
+//go:embed testdata/*/main.go
+var clientPrograms embed.FS
 
 // CI runs this test alone and early, so that the other tests find the programs that they need built.
 func TestReleases_Build(t *testing.T) {
 	t.Parallel()
-	runsLoad := slices.Concat([]*version{oldest}, selected(below(feature.Newest)), selected(releases))
 	for _, release := range slices.Backward(releases) {
 		t.Run(release.name, func(t *testing.T) {
 			release.skipIfMissing(t)
 			release.needPrograms(t)
 			execute(t, nil, "", release.mortard, "--version").output(t)
-			if slices.Contains(selected(with(feature.SpreadTopics)), release) {
+			release.clientProgram(t, "consumer")
+			if slices.Contains(supported, release) {
 				release.mortarctl(t)
-			}
-			if slices.Contains(runsLoad, release) {
-				release.load(t)
-			}
-			if release == releaseWithoutSavedLeases || release == releaseWithSavedLeases {
-				release.worker(t)
+				release.clientProgram(t, "load")
+				release.clientProgram(t, "worker")
 			}
 		})
 	}
@@ -61,7 +53,7 @@ func (v *version) needPrograms(t *testing.T) {
 	}
 }
 
-// mortarctl returns the path of the controller, which it builds on first use. The oldest release has none.
+// mortarctl returns the path of the controller, which it builds on first use.
 func (v *version) mortarctl(t *testing.T) string {
 	t.Helper()
 	dir, err := v.buildCommands("mortarctl")
@@ -69,20 +61,11 @@ func (v *version) mortarctl(t *testing.T) string {
 	return filepath.Join(dir, "mortarctl")
 }
 
-// load returns the path of testdata/load, which it builds with v's Go client on first use.
-func (v *version) load(t *testing.T) string {
+// clientProgram returns the path of a program in testdata, which it builds with v's Go client on first use.
+func (v *version) clientProgram(t *testing.T, name string) string {
 	t.Helper()
-	return v.clientProgram(t, "load", loadSource)
-}
-
-// worker is load for testdata/worker.
-func (v *version) worker(t *testing.T) string {
-	t.Helper()
-	return v.clientProgram(t, "worker", workerSource)
-}
-
-func (v *version) clientProgram(t *testing.T, name string, source []byte) string {
-	t.Helper()
+	source, err := clientPrograms.ReadFile("testdata/" + name + "/main.go")
+	check(t, err)
 	pkg := "./tests/upgrade/testdata/" + name
 	dir, err := v.build(string(source), func(out string) error {
 		if v != current {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -109,8 +108,8 @@ func (s repairScene) readAll() {
 	}
 }
 
-func forRepairs(t *testing.T, list []*version, test func(s repairScene)) {
-	forReleases(t, list, func(t *testing.T, release *version) {
+func forRepairs(t *testing.T, test func(s repairScene)) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		s := newRepairScene(t, release, 4000)
 		s.invert(1500, 2)
 		s.invert(3500, 0, 1)
@@ -119,7 +118,7 @@ func forRepairs(t *testing.T, list []*version, test func(s repairScene)) {
 }
 
 func TestRepair_IsSalvageableWhenStuckAndSurvivesARollback(t *testing.T) {
-	forRepairs(t, selected(with(feature.Compaction)), func(s repairScene) {
+	forRepairs(t, func(s repairScene) {
 		for _, index := range s.files(2, "0/*.mqi") {
 			check(s.t, os.Remove(index)) // without block checksums, the node cannot use its own copy
 		}
@@ -141,20 +140,12 @@ func TestRepair_IsSalvageableWhenStuckAndSurvivesARollback(t *testing.T) {
 }
 
 func TestRepair_CompletesFromDamagedNodesOfTheRelease(t *testing.T) {
-	forRepairs(t, selected(with(feature.Compaction)), func(s repairScene) {
+	forRepairs(t, func(s repairScene) {
 		s.beginRepair(current, s.release)
 		s.AwaitHealthy(2)
 		await.Equal(s.t, "every message is served", s.messages, func() int { // damaged nodes of the release refuse
 			return strings.Count(s.cli(current, "sub orders --exit-empty").stdout, "message-")
 		})
-	})
-}
-
-// Only 0.3.0 deletes its damaged files before it has their replacement.
-func TestRepair_DoesNotLetTheReleaseDiscardTheLastCopy(t *testing.T) {
-	forRepairs(t, with(feature.Compaction)[:1], func(s repairScene) {
-		s.beginRepair(s.release, current)
-		s.salvage()
 	})
 }
 

@@ -1,34 +1,8 @@
 package upgrade
 
 import (
-	"errors"
-	"testing"
-
 	"github.com/mortarmq/mortarmq/client"
 )
-
-func TestGrowth_IsRefusedWhileTheReleasedClientUsesTheTopic(t *testing.T) {
-	needRelease(t, oldest)
-	d := oldest.deploy(t, standalone, current)
-	l := startLoad(d, oldest)
-	_, err := d.dial().GrowTopic(bounded(t), "load-"+oldest.name, 64, client.GrowOptions{})
-	if !errors.Is(err, client.ErrOutdatedClient) {
-		t.Errorf("got %v, want ErrOutdatedClient", err)
-	}
-	l.awaitProgress()
-	l.finish()
-}
-
-func TestResize_FailsClearlyOnTheReleasedBroker(t *testing.T) {
-	needRelease(t, oldest)
-	d := oldest.deploy(t, standalone, oldest)
-	d.cli(oldest, "topics create jobs").output(t)
-	_, growErr := d.dial().GrowTopic(bounded(t), "jobs", 64, client.GrowOptions{})
-	_, purgeErr := d.dial().PurgeBefore(bounded(t), "jobs", map[uint16]uint64{0: 1}, client.PurgeOptions{})
-	if !errors.Is(growErr, client.ErrBrokerTooOld) || !errors.Is(purgeErr, client.ErrBrokerTooOld) {
-		t.Errorf("got %v and %v, want ErrBrokerTooOld", growErr, purgeErr)
-	}
-}
 
 // A grownTopic went from one partition to four after its group had begun. One added partition is partly purged.
 type grownTopic struct {
@@ -54,15 +28,15 @@ func writeGrown(d *deployment, prefix string) state {
 
 func (s *grownTopic) verify(d *deployment) {
 	s.wantLines(d, readGrown, s.messages...)
+}
+
+func (s *grownTopic) finish(d *deployment) {
 	c := d.dial()
 	defer c.Close()
 	topic, err := c.Declare(bounded(d.t), s.prefix+"-grown", client.DeclareOptions{Partitions: 1})
 	if err != nil || topic.Partitions < partitions {
 		d.t.Fatalf("declaring the grown topic with its first count: got %+v, %v", topic, err)
 	}
-}
-
-func (s *grownTopic) finish(d *deployment) {
 	s.run(d, "pub @-grown first --partition 2")
 	s.run(d, "topics update @-grown --partitions 5 --yes")
 	s.run(d, "pub @-grown newest --partition 4")

@@ -8,7 +8,7 @@ import (
 
 // A backup that is taken before finalizing restores to a directory at the release's level, which it still opens.
 func TestInteropRestore_KeepsTheReleasesLevel(t *testing.T) {
-	forReleases(t, selected(releases), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for _, move := range [][2]topology{{twoShards, threeNodes}, {threeNodes, twoShards}} {
 			t.Run(move[0].name+" to "+move[1].name, func(t *testing.T) {
 				t.Parallel()

@@ -3,35 +3,21 @@ package upgrade
 import (
 	"fmt"
 	"strings"
-
-	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // failThreeJobs creates a topic and a work queue. Jobs 1 to 3 fail once and wait a day for their retry, and job 4 is
 // acknowledged.
 func failThreeJobs(d *deployment, topic, group string) {
 	t := d.t
-	d.cli(d.release, "topics create "+topic+" --partitions 1").output(t)
-	d.cli(d.release, "groups create "+group+" --topic "+topic+" --shared --retry 24h --lease 5m").output(t)
-	d.cli(d.release, "pub "+topic+" first second third fourth").output(t)
-	c := d.dial()
-	defer c.Close()
-	k, err := c.NewConsumer(bounded(t), topic, group, client.ConsumerOptions{})
-	check(t, err)
-	for range 3 {
-		check(t, receive(t, k).Nack(protocol.NackRetryLater))
-	}
-	check(t, receive(t, k).AckSync(bounded(t))) // which shows that the NACKs are durable
-	check(t, k.Close(bounded(t)))
+	d.cli(d.tools, "topics create "+topic+" --partitions 1").output(t)
+	d.cli(d.tools, "groups create "+group+" --topic "+topic+" --shared --retry 24h --lease 5m").output(t)
+	d.cli(d.tools, "pub "+topic+" first second third fourth").output(t)
+	d.respond("-topic " + topic + " -group " + group + " -deliveries 4 -leave retry retry retry ack")
 }
 
-// seedRetries creates topic chores and group cleaners, which has three failed jobs, if the release can manage those.
+// seedRetries creates topic chores and group cleaners, which has three failed jobs.
 func seedRetries(d *deployment) {
-	if d.release.level >= feature.RetryNow.Level {
-		failThreeJobs(d, "chores", "cleaners")
-	}
+	failThreeJobs(d, "chores", "cleaners")
 }
 
 // An overriddenQueue has three failed jobs. An operator has made the first due and dead-lettered the second, and the
@@ -62,7 +48,7 @@ func (s *overriddenQueue) verify(d *deployment) {
 		d.t.Errorf("the retries of %s-operated: %v", s.prefix, err)
 	}
 	s.wantParts(d, "--json dlq show @-operated 1", `"second"`, `"rejected"`)
-	if d.release.level >= feature.OperatorMarks.Level {
+	if d.release.level >= operatorMarkLevel {
 		d.wantAPI("GET /dead-letters/"+s.prefix+"-operated", `"by_operator":true`)
 	}
 }

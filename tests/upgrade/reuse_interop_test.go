@@ -5,6 +5,6 @@ package upgrade
 import "testing"
 
 func TestSoakTopicIDReuse_AfterEveryIDWasTaken(t *testing.T) {
-	needRelease(t, oldest)
-	reuseTopicID(oldest.deploy(t, threeNodes, current), current, 128)
+	needRelease(t, newest)
+	reuseTopicID(newest.deploy(t, threeNodes, current), current, 128)
 }

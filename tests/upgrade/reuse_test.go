@@ -12,22 +12,23 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestSoakTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
 	testsize.Soak(t)
-	needRelease(t, oldest)
+	needRelease(t, newest)
 	fewIDs := version{mortarmq: current.mortarmq}
 	var err error
 	fewIDs.mortard, err = harness.BuildSuccessor(t.TempDir(), false,
 		harness.Change{File: "engine/coord/coord.go", Old: "&o.TopicIDs, metadata.MaxTopicID", New: "&o.TopicIDs, min(metadata.MaxTopicID, 16)"})
 	check(t, err)
-	d := oldest.deploy(t, threeNodes, &fewIDs)
+	d := newest.deploy(t, threeNodes, &fewIDs)
 	heir := reuseTopicID(d, &fewIDs, 1)
 
 	// Not even a topic with the same name and the same id receives the old topic's dead letters.
-	d.cli(oldest, "topics delete "+heir.Name).output(t)
+	d.cli(newest, "topics delete "+heir.Name).output(t)
 	churnUntil(d, heir.ID, 1, func(int64) string { return "jobs" })
 	if r := d.cli(current, "dlq redrive workers"); r.code == 0 || !strings.Contains(r.stderr, "was deleted") {
 		t.Errorf("redrive into a recreated topic: got %+v, want a refusal", r)
@@ -36,7 +37,7 @@ func TestSoakTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
 }
 
 // reuseTopicID deletes topic jobs and creates topics until one gets its id, and returns that topic. Meanwhile a follower is down, and released
-// clients that know the old topic stay connected.
+// clients that know the old topic stay connected. So does a connection of protocol version 1, which has no incarnations.
 func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	t := d.t
 	seedDeadLetters(d)
@@ -56,6 +57,9 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 
 	old, err := d.dial().Lookup(bounded(t), "jobs")
 	check(t, err)
+	version1 := d.dialVersion1()
+	_, err = version1.Declare("jobs", 1)
+	check(t, err)
 	d.cli(d.release, "topics delete jobs").output(t)
 	heir := churnUntil(d, old.ID, workers, func(n int64) string { return fmt.Sprint("topic-", n) })
 	d.cli(d.release, "pub "+heir.Name+" new").output(t)
@@ -65,6 +69,9 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 		if err := p.cmd.Wait(); err == nil {
 			t.Errorf("%s published to a deleted topic", p.cmd)
 		}
+	}
+	if _, err := version1.Publish(&protocol.Pub{TopicID: old.ID, Value: []byte("stale")}); err == nil {
+		t.Error("a connection of version 1 published to a deleted topic")
 	}
 	if got := d.cli(d.release, "sub "+heir.Name+" --group workers --exit-empty").output(t); got != "new\n" {
 		t.Errorf("the new topic holds %q", got)

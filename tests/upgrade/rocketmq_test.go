@@ -17,11 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
-
-var rocketMQListener = feature.Feature{Name: "the RocketMQ listener", Level: 3}
 
 // A rocketCall is a method, the status that it gets from the release, and its request as the fields of a JSON object.
 // RECEIPT, RECALL and TXN stand for the last receipt handle, recall handle and transaction id received.
@@ -85,7 +81,7 @@ var rocketReads = []rocketCall{
 
 // Applications store recall handles, so each version must take those of the other.
 func TestRocketMQ_RecallsAMessageByTheOtherVersionsHandle(t *testing.T) {
-	forReleases(t, selected(with(feature.Cancel)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
 		c.wantAPI(`PUT /topics/orders {"partitions":1}`)
 		due := time.Now().Add(24 * time.Hour).Format(time.RFC3339)
@@ -104,7 +100,7 @@ func TestRocketMQ_RecallsAMessageByTheOtherVersionsHandle(t *testing.T) {
 }
 
 func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
-	forReleases(t, selected(with(rocketMQListener)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		run := func(writer, reader *version) surface {
 			c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
 			defer c.killAll()
@@ -174,7 +170,7 @@ func (c *rocketClient) call(conn *grpc.ClientConn, call rocketCall) string {
 	fields := strings.NewReplacer("RECEIPT", c.receipt, "RECALL", c.recall, "TXN", c.transaction).Replace(call.request)
 	check(t, protojson.Unmarshal([]byte("{"+fields+"}"), request))
 
-	stream, err := conn.NewStream(metadata.AppendToOutgoingContext(bounded(t), "x-mq-client-id", "compat"),
+	stream, err := conn.NewStream(metadata.AppendToOutgoingContext(bounded(t), "x-mq-client-id", "upgrade"),
 		&grpc.StreamDesc{ServerStreams: true, ClientStreams: method.IsStreamingClient()},
 		fmt.Sprintf("/%s/%s", service.FullName(), call.method))
 	check(t, err)

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -29,7 +28,7 @@ var writtenOnce = regexp.MustCompile(`(?m)^mortarmq_shard_written_once_bytes_tot
 
 // A broker uses run files only above 4 MiB/s, so this test and its cases do not run in parallel with others.
 func TestRunFiles_SurviveUpgradeAndRollback(t *testing.T) {
-	for _, release := range selected(with(feature.WriteOnce)) {
+	for _, release := range supported {
 		for _, top := range topologies {
 			for how, end := range endings {
 				t.Run(release.name+"/"+top.name+" "+how, func(t *testing.T) {
@@ -74,7 +73,7 @@ func runMessage(sequence uint64) []byte {
 // fill publishes until one run file has become a segment, and the last message is in another.
 func (b *busyPartition) fill(leader *harness.Daemon) {
 	t := b.t
-	conn, err := harness.Dial(leader.ClientAddr, "compat")
+	conn, err := harness.Dial(leader.ClientAddr, "upgrade")
 	check(t, err)
 	defer conn.Close()
 	topic, err := conn.Declare("runs", partitions)

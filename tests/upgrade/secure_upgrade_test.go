@@ -77,15 +77,14 @@ func TestRollingUpgrade_WithUsersAndTLSFailsOnlyWhatItsStepsAnnounce(t *testing.
 		}
 	}
 
-	const needsFinalize = "topics create hashed --key-hash murmur2"
-	r := execute(t, nil, "", current.mortarmq, c.argsOf("root", needsFinalize)...)
+	r := execute(t, nil, "", current.mortarmq, c.argsOf("root", needsNewestLevel)...)
 	if r.code == 0 || !strings.Contains(r.stderr, "mortarmq cluster finalize") {
 		t.Errorf("a new feature before finalize: got %+v, want an error that names the command", r)
 	}
 	if level := c.operate(current, "cluster finalize"); level != strconv.Itoa(int(feature.Newest)) {
 		t.Errorf("finalizing reached level %s", level)
 	}
-	c.operate(current, needsFinalize)
+	c.operate(current, needsNewestLevel)
 	wantService()
 	for _, tr := range traffics {
 		tr.finish(c.deployment)

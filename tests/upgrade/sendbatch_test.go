@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-func TestSendBatchAndRunBatch_WorkWithEveryReleasedBroker(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+func TestSendBatchAndRunBatch_WorkWithTheReleasedBroker(t *testing.T) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		c := release.deploy(t, standalone, release).dial()
 		sendNumbers(t, c, 3000)
 		runNumbers(t, c, 3000, "plain", "", client.ConsumerOptions{})
@@ -20,8 +20,9 @@ func TestSendBatchAndRunBatch_WorkWithEveryReleasedBroker(t *testing.T) {
 }
 
 func TestRunBatch_RetriesOnlyTheFailedMessageInEveryKindOfGroup(t *testing.T) {
-	needRelease(t, oldest)
-	c := oldest.deploy(t, standalone, current).dial()
+	t.Parallel()
+	current.needPrograms(t)
+	c := current.deploy(t, standalone, current).dial()
 	sendNumbers(t, c, 300)
 	runNumbers(t, c, 300, "plain", "", client.ConsumerOptions{Concurrency: 2})
 	runNumbers(t, c, 300, "keys", "", client.ConsumerOptions{Concurrency: 2, ParallelKeys: true})

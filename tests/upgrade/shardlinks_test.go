@@ -16,9 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// lastWithOneLogLink is 0.7.0, the last release whose shards all share one connection to each peer.
-var lastWithOneLogLink = releases[6]
-
 func TestRollingUpgradeAndRollback_LoseNoBulkOnFourShards(t *testing.T) {
 	rollUnderBulk(t, true, 400*time.Millisecond)
 }
@@ -32,7 +29,7 @@ func TestSoakRollingUpgradeAndRollback_LoseNoHeavyBulkOnFourShards(t *testing.T)
 
 // rollUnderBulk restarts the leader last, so each version leads two followers of the other, and one of each.
 func rollUnderBulk(t *testing.T, peerTLS bool, batchInterval time.Duration) {
-	release, top := lastWithOneLogLink, topology{"cluster", harness.ClusterSize, 4}
+	release, top := newest, topology{"cluster", harness.ClusterSize, 4}
 	release.skipIfMissing(t)
 	release.needPrograms(t)
 	current.needPrograms(t)

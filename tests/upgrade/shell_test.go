@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// A shell runs the release's command line. Each @ in a command stands for the prefix of a dataset's names.
+// A shell runs the deployment's command line. Each @ in a command stands for the prefix of a dataset's names.
 type shell struct{ prefix string }
 
 func (s shell) run(d *deployment, command string) string {
 	d.t.Helper()
-	return d.cli(d.release, strings.ReplaceAll(command, "@", s.prefix)).output(d.t)
+	return d.cli(d.tools, strings.ReplaceAll(command, "@", s.prefix)).output(d.t)
 }
 
 // want checks a command's whole output.

@@ -3,12 +3,10 @@ package upgrade
 import (
 	"os"
 	"testing"
-
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 func TestBackup_OfAReleaseIsSplit(t *testing.T) {
-	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, twoShards, release), t.TempDir()
 		ds := writeDataset(d, "before")
 		d.cli(release, "backup "+backup).output(t)

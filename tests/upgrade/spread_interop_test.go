@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -25,7 +24,7 @@ type fleet struct {
 }
 
 func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
-	forReleases(t, selected(with(feature.SpreadTopics)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		f := startFleet(t, release, standalone, standalone)
 		f.ctl(release, `topics create orders --partitions 4 --settings {"retention_ms":2592000000}`)
 		first := f.groups[0]

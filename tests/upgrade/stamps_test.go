@@ -6,16 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// stamps stands for the stamps of shard directories, which need no feature level but came with this one.
-var stamps = feature.Feature{Name: "stamps", Level: 5}
-
 // A version that ignored the other's stamps would open the data too, so only a refusal shows that it reads them.
 func TestStamps_OfEachVersionMakeTheOtherRefuseAnOldShard(t *testing.T) {
-	forReleases(t, selected(with(stamps)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		for writer, reader := range map[*version]*version{release: current, current: release} {
 			t.Run("written by "+writer.name, func(t *testing.T) {
 				d := release.deploy(t, twoShards, release)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
@@ -27,7 +26,7 @@ const (
 
 // Each version is killed with a complete and a partial index, and the other must answer lookups by time from them.
 func TestTimeIndex_OfEachVersionServesTheOthersLookups(t *testing.T) {
-	forReleases(t, selected(with(feature.TimeIndex)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.prepare(t, standalone)
 		d.Nodes[0].Config["segment_max_bytes"] = timedSegmentBytes
 		d.startAll(release)

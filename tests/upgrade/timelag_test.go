@@ -7,9 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// firstWithTimeLag is 0.8.0, the first release that reports the time lag of groups.
-var firstWithTimeLag = releases[7]
-
 const timeLagField = "lag_ms"
 
 var knownTimeLag = regexp.MustCompile(`"` + timeLagField + `": ?\d`)

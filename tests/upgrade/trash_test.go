@@ -10,14 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
-
-// trash stands for the gradual removal of files, which needs no feature level but came with this one.
-var trash = feature.Feature{Name: "trash", Level: 6}
 
 const (
 	// The broker frees at most 400 MiB/s, so a topic of this size stays in the trash for over 50 ms.
@@ -26,31 +22,8 @@ const (
 	maxTrashTries = 10
 )
 
-func TestTrash_AllowsARollbackAndIsEmptiedAfterTheUpgrade(t *testing.T) {
-	forReleases(t, selected(below(trash.Level)), func(t *testing.T, release *version) {
-		d := release.deploy(t, standalone, release)
-		d.cli(release, "topics create kept").output(t)
-		d.stopAll()
-
-		// A real removal could end before the broker stops, so the test supplies what one leaves.
-		check(t, os.Mkdir(d.trashDir(), 0o750))
-		check(t, os.WriteFile(filepath.Join(d.trashDir(), "1.old"), make([]byte, 12<<20), 0o600))
-		d.startAll(release)
-		if topics := d.cli(release, "topics list").output(t); !strings.Contains(topics, "kept") {
-			t.Errorf("after the rollback the topics are %q", topics)
-		}
-		d.stopAll()
-		if !d.hasTrash() {
-			t.Fatal("the release has emptied the trash, so the upgrade has nothing to do")
-		}
-
-		d.startAll(current)
-		d.awaitEmptyTrash()
-	})
-}
-
 func TestTrash_OfAKilledBrokerIsEmptiedByTheOtherVersion(t *testing.T) {
-	forReleases(t, selected(with(trash)), func(t *testing.T, release *version) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
 		d := release.prepare(t, standalone)
 		d.Nodes[0].Config["segment_max_bytes"] = 8 << 20 // such a file is truncated before it is unlinked
 		d.startAll(release)
@@ -111,7 +84,7 @@ func (d *deployment) killWithTrash() {
 
 // fillTopic creates a topic of trashedMiB, and returns its id.
 func (d *deployment) fillTopic(name string) uint16 {
-	conn, err := harness.Dial(d.Nodes[0].ClientAddr, "compat")
+	conn, err := harness.Dial(d.Nodes[0].ClientAddr, "upgrade")
 	check(d.t, err)
 	defer conn.Close()
 	topic, err := conn.Declare(name, 1)

@@ -57,10 +57,10 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	}
 	if slices.Contains(events, olderNodes) && *commit == "" {
 		testsize.Invasive(t)
-		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", lastBlockingRelease); err != nil {
-			t.Skipf("release %s is not in this tree's git history", lastBlockingRelease)
+		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", oldestPeerRelease); err != nil {
+			t.Skipf("release %s is not in this tree's git history", oldestPeerRelease)
 		}
-		plan.MixWith(lastBlockingRelease)
+		plan.MixWith(oldestPeerRelease)
 	}
 	plan.require(when(*commit == "", events))
 	r, err := programs.Run(t.Context(), plan, 0)

@@ -5,15 +5,13 @@ import (
 	"os"
 )
 
-// MixWith runs the broker of an earlier commit on one or two nodes of each cluster. That commit must have the working
-// tree's feature level. Its broker has no hook for a wrong clock, so the plan loses that fault. It may also ignore
-// the delays of Kafka producers, so the plan has none.
+// MixWith runs the broker of an earlier commit on one or two nodes of each cluster. That commit must be release
+// 0.9.0 or a later one. Its broker has no hook for a wrong clock, so the plan loses that fault.
 func (p *Plan) MixWith(commit string) {
 	if p.nodes == 1 {
 		return
 	}
 	p.mixedWith = commit
-	p.dropKafkaDelays()
 	p.episodes = filter(p.episodes, func(e episode) bool {
 		_, shifts := e.fault.(clockShift)
 		return !shifts

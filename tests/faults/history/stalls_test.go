@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// lastBlockingRelease is 0.7.0, the last release whose leader delivers only after its own flush.
-const lastBlockingRelease = "9a876bad"
+// oldestPeerRelease is 0.9.0, the oldest release that runs in one cluster with the working tree.
+const oldestPeerRelease = "f8c48190"
 
 // stallEvents are required of every scenario with stalls.
 var stallEvents = []event{leaderStalls, followerStalls, confirmedInAStall, killedInAStall}

@@ -1,5 +1,5 @@
 // Command worker takes one job from a work queue and prints its value. It acknowledges the job when its standard input
-// ends. Its arguments are the addresses, the topic and the group. It must compile with the Go client of release 0.5.0.
+// ends. Its arguments are the addresses, the topic and the group.
 package main
 
 import (

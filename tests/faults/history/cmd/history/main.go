@@ -44,7 +44,7 @@ func main() {
 	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
 	flag.BoolVar(&o.noHostFaults, "no-host-faults", false, "leave out wrong clocks, stalled logs and handshake storms")
 	flag.BoolVar(&o.stalls, "stalls", false, "stall disks throughout each run, and kill nodes during a stall")
-	flag.StringVar(&o.mixWith, "mix-with", "", "run the broker of this commit on one or two nodes of each cluster")
+	flag.StringVar(&o.mixWith, "mix-with", "", "run the broker of this commit (0.9.0 or later) on one or two nodes of each cluster")
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
 	flag.Parse()
