@@ -57,7 +57,7 @@ func (c *config) openFiles() error {
 		if err != nil {
 			return err
 		}
-		c.link.TokenCache = link.NewFileTokenCache(source.Path, func() string { return token.Current().Text })
+		c.link.TokenCache = link.NewFileTokenCache(source.Path, token.Current)
 	}
 	if f := c.tlsFiles; f != nil {
 		files, err := credfile.OpenClientTLS(

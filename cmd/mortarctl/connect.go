@@ -75,7 +75,7 @@ func openSecret(flag, path, env string, log *slog.Logger) (func() string, error)
 	if err != nil {
 		return nil, exit.Usagef("%w", err)
 	}
-	return func() string { return file.Current().Text }, nil
+	return file.Current, nil
 }
 
 // splitAddrs parses a comma-separated list of host[:port].

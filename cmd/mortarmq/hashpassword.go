@@ -70,10 +70,9 @@ func readPassword(ctx context.Context, inv *invocation.Invocation) (string, erro
 	if inv.Interactive() {
 		return inv.AskSecret(ctx, "password (input is hidden): ")
 	}
-	encoding, r := textio.Sniff(inv.Stdin)
-	line, err := textio.TextLines(r, encoding, maxPasswordBytes).Next()
+	line, err := textio.TextLines(inv.Stdin, maxPasswordBytes).Next()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", invocation.InputError(err)
 	}
-	return strings.TrimRight(string(line), "\r"), nil
+	return string(line), nil
 }

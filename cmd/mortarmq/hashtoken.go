@@ -28,7 +28,7 @@ func hashTokenCommand(inv *invocation.Invocation) *cobra.Command {
 		Long: `Print the SHA-256 digest of a token, for the broker's auth_file or auth_token_digests.
 
 Without an argument, the token is the first line of standard input, which keeps it out of the process
-list. A byte order mark is not part of the token.
+list. A byte order mark and surrounding white space are not part of that token.
 
 Columns: sha256.`,
 		Example: `  mortarmq hash-token < token.txt`,
@@ -62,27 +62,18 @@ Columns: sha256.`,
 	return c
 }
 
-// firstLineToken reads a token from the first line of standard input. Tokens may be binary, so the input is only
-// decoded if it announces an encoding.
+// firstLineToken reads a token from the first line of standard input, as it is read from a token file. It may be binary.
 func firstLineToken(inv *invocation.Invocation) (string, error) {
-	encoding, r := textio.Sniff(inv.Stdin)
-	lines := textio.RawLines(r, invocation.MaxTokenLen+len("\r"))
-	if encoding.BOM {
-		inv.Note("the input is %s with a byte order mark; hashing the token as UTF-8 without it", encoding.Charset)
-		lines = textio.TextLines(r, encoding, invocation.MaxTokenLen)
-	}
-	line, err := lines.Next()
+	line, err := textio.RawLines(textio.NewReader(inv.Stdin), invocation.MaxTokenLen+len("\r")).Next()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", invocation.InputError(err)
 	}
-	token := strings.TrimRight(string(line), "\r")
+	token := strings.TrimSpace(string(line))
 	switch {
-	case !encoding.BOM && encoding.Charset != textio.UTF8:
-		inv.Note("warning: the input looks like %s but is hashed byte for byte; save it as UTF-8", encoding.Charset)
+	case !textio.IsText(line):
+		inv.Note("warning: the input is not UTF-8 text and is hashed byte for byte; if it is text, save it as UTF-8")
 	case strings.HasPrefix(token, "#"):
 		inv.Note("warning: the first line looks like a comment but is hashed as the token")
-	case strings.TrimSpace(token) != token:
-		inv.Note("warning: the white space around the token is hashed as part of it")
 	}
 	return token, nil
 }

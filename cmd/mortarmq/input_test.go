@@ -68,6 +68,13 @@ func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
+func TestPub_TextThatCannotBeDecodedIsRefused(t *testing.T) {
+	startBroker(t, 1)
+	for _, input := range []string{"caf\xe9\n", utf16File("a")[2:], utf16File("a") + "\x3d\xd8"} {
+		mortarmq(t, input, "pub", "t", "--text").says(t, exit.Usage, "line 1: not valid UTF-8 or UTF-16 text")
+	}
+}
+
 func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 	startBroker(t, 1)
 	for line, cause := range map[string]string{
@@ -83,22 +90,23 @@ func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 	}
 }
 
-func TestToken_UntidyFilesWorkWithEitherDigest(t *testing.T) {
+func TestToken_UntidyFilesGiveTheSameTokenEverywhere(t *testing.T) {
 	create := func(accepted, file string) result {
 		return mortarmq(t, "", "topics", "create", "t", "--server", startTopicBroker(t, accepted).addr, "--token-file", file)
 	}
-	for _, content := range []string{"\uFEFFsecret\n", "secret\n# team a\n", "secret \r\n", utf16File("secret\r\n")} {
-		file := writeFile(t, "token", content)
-		create("secret", file).says(t, exit.OK, "")
-		create(strings.TrimRight(content, "\r\n"), file).says(t, exit.OK, "")
+	digest := mortarmq(t, "", "hash-token", "secret").stdout
+	for _, content := range []string{"secret", "\uFEFFsecret\n", " secret \r\n", utf16File("secret\r\n")} {
+		create("secret", writeFile(t, "token", content)).says(t, exit.OK, "")
+		mortarmq(t, content, "hash-token").want(t, exit.OK, digest)
 	}
+	create("\x80\x00\xff", writeFile(t, "token", "\x80\x00\xff\n")).says(t, exit.OK, "")
+	create("secret", writeFile(t, "token", utf16File("secret")+"x")).says(t, exit.Usage, "save it as UTF-8")
 	create("secret", writeFile(t, "token", "")).says(t, exit.Refused, "is empty")
 	file := writeFile(t, "token", "old\nsecret\n")
-	create("secret", file).says(t, exit.Refused, "has 2 lines")
+	create("secret", file).says(t, exit.Refused, "must have one line")
 	if err := os.Truncate(file, 3<<30); err != nil {
 		t.Fatal(err)
 	}
 	create("secret", file).says(t, exit.Usage, "the limit is 1 MiB")
 	mortarmq(t, "", "pub", "t", "x", "--server", harness.LastingAddr(), "--tls-ca", file).says(t, exit.Usage, "the limit is 16 MiB")
-	mortarmq(t, utf16File("secret\r\n"), "hash-token").want(t, exit.OK, mortarmq(t, "", "hash-token", "secret").stdout)
 }

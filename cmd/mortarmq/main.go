@@ -89,8 +89,8 @@ Flag values:
   size       1048576, 64MiB (powers of 1024), 1.5GB (powers of 1000)
   time       2026-01-31T12:00:00Z; an age such as 90m; 2026-01-31 or '2026-01-31 12:00' in local time
 
-Token files (up to 1 MiB) and PEM files (up to 16 MiB) may be UTF-8 or UTF-16. If a token is refused as
-saved, it is tried again without byte order mark, surrounding white space and # comment lines.` + exit.Help(exitMeanings),
+Token files (up to 1 MiB) and PEM files (up to 16 MiB) may be UTF-8, or UTF-16 with a byte order
+mark. A token file holds only the token; white space around it is ignored.` + exit.Help(exitMeanings),
 		Example: `  mortarmq topics create orders
   mortarmq pub orders 'first order'
   mortarmq sub orders --group billing --exit-empty`,

@@ -65,15 +65,15 @@ func TestSecret_FollowsItsFileUnlessThatIsUnusable(t *testing.T) {
 			{"other", "other", "reloaded"},
 		} {
 			check(t, os.WriteFile(path, []byte(step.content), 0o600))
-			if got := f.Current().Text; got != step.want {
+			if got := f.Current(); got != step.want {
 				t.Errorf("%q: got %q, want %q", step.content, got, step.want)
 			}
 			log.want(t, step.logged)
 		}
 		check(t, os.Remove(path))
 		for _, logged := range []string{"no such file", "", "no such file"} {
-			if f.Current().Text != "other" || f.Err() == nil {
-				t.Errorf("without the file: got %q, %v", f.Current().Text, f.Err())
+			if f.Current() != "other" || f.Err() == nil {
+				t.Errorf("without the file: got %q, %v", f.Current(), f.Err())
 			}
 			log.want(t, logged)
 			time.Sleep(remindInterval / 2)

@@ -10,15 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// OpenSecret reads a token or password. check, which may be nil, refuses unusable content with an error that continues
-// the file's path, such as "is too long". A nil log discards the reports of reloads.
-func OpenSecret(s Source, check func(textio.Secret) error, log *slog.Logger) (*File[textio.Secret], error) {
-	return open(format[textio.Secret]{
+// OpenSecret reads a token or password; see textio.DecodeSecret. check, which may be nil, refuses unusable content with
+// an error that continues the file's path, such as "is too long". A nil log discards the reports of reloads.
+func OpenSecret(s Source, check func(string) error, log *slog.Logger) (*File[string], error) {
+	return open(format[string]{
 		what: "token or password", reloaded: logevent.SecretReloaded, failed: logevent.SecretReloadFailed,
-		read: readSecret,
-		parse: func(contents [][]byte, previous *textio.Secret) (textio.Secret, error) {
-			secret := textio.ParseSecret(contents[0])
-			var err error
+		read: textio.ReadRawSecret,
+		parse: func(contents [][]byte, previous *string) (string, error) {
+			secret, err := textio.DecodeSecret(contents[0])
+			if err != nil {
+				return "", fmt.Errorf("%s: %w", s.Path, err)
+			}
 			if previous != nil {
 				err = checkReplacement(*previous, secret)
 			}
@@ -37,7 +39,7 @@ func OpenSecret(s Source, check func(textio.Secret) error, log *slog.Logger) (*F
 func OpenTokens(s Source, check func(tokens []string) error, log *slog.Logger) (*File[[]string], error) {
 	return open(format[[]string]{
 		what: "token or password", reloaded: logevent.SecretReloaded, failed: logevent.SecretReloadFailed,
-		read: readSecret,
+		read: textio.ReadRawSecret,
 		parse: func(contents [][]byte, _ *[]string) ([]string, error) {
 			text, err := textio.Decode(contents[0])
 			if err != nil {
@@ -52,27 +54,22 @@ func OpenTokens(s Source, check func(tokens []string) error, log *slog.Logger) (
 	}, log, s)
 }
 
-func readSecret(path string) ([]byte, error) {
-	secret, err := textio.ReadSecret(path)
-	return secret.Raw, err
-}
-
 // OneLine is the check for a secret that is used as text.
-func OneLine(secret textio.Secret) error {
-	if secret.Text == "" {
-		return errors.New("must have one line of text")
+func OneLine(secret string) error {
+	if secret == "" || strings.Contains(secret, "\n") || !textio.IsText([]byte(secret)) {
+		return errors.New("must have one line of UTF-8 text, with only the token or password")
 	}
 	return nil
 }
 
 // checkReplacement refuses what is evidently not a whole secret. A part of a random token looks like any other token.
-func checkReplacement(previous, next textio.Secret) error {
+func checkReplacement(previous, next string) error {
 	switch {
-	case strings.TrimSpace(string(next.Raw)) == "":
+	case next == "":
 		return errors.New("is empty")
-	case previous.Text == "":
+	case OneLine(previous) != nil:
 		return nil // any bytes will do
-	case hasJWTHeader(next.Text) && isJWT(previous.Text) && !isJWT(next.Text):
+	case hasJWTHeader(next) && isJWT(previous) && !isJWT(next):
 		return errors.New("has only a part of a JWT")
 	}
 	return OneLine(next)

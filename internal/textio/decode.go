@@ -1,139 +1,55 @@
-// Package textio reads text as editors, shells and spreadsheets save it: UTF-8 or UTF-16, with or without a byte order mark
-// (BOM), with LF or CRLF line endings. Every read has a size limit.
+// Package textio reads text as editors, shells and spreadsheets save it: UTF-8, or UTF-16 with a byte order mark (BOM),
+// with LF or CRLF line endings. Every read has a size limit.
 package textio
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"io"
-	"unicode/utf16"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
-// Charset is a Unicode encoding form, named as in messages.
-type Charset string
+const utf8BOM = "\uFEFF"
 
-// The charsets that are recognized. UTF-32 is recognized only to be named in an error.
-const (
-	UTF8    Charset = "UTF-8"
-	UTF16LE Charset = "UTF-16LE"
-	UTF16BE Charset = "UTF-16BE"
-	UTF32   Charset = "UTF-32"
-)
-
-// Encoding is what the first bytes of an input say about it.
-type Encoding struct {
-	Charset Charset
-	BOM     bool
-}
-
-const utf8BOM = "\xef\xbb\xbf"
-
-// ErrEncoding means that the input is not valid in a supported encoding.
+// ErrEncoding means that the input is not text in a supported encoding.
 var ErrEncoding = errors.New("not valid UTF-8 or UTF-16 text: save it as UTF-8")
 
-// sniffLen is how many bytes detect needs.
-const sniffLen = 4
-
-// detect recognizes a BOM, or UTF-16 without one if it starts with two Latin-1 characters.
-func detect(head []byte) Encoding {
-	has := func(prefix string) bool { return bytes.HasPrefix(head, []byte(prefix)) }
-	switch {
-	case has(utf8BOM):
-		return Encoding{UTF8, true}
-	case has("\xff\xfe\x00\x00"), has("\x00\x00\xfe\xff"):
-		return Encoding{UTF32, true}
-	case has("\xff\xfe"):
-		return Encoding{UTF16LE, true}
-	case has("\xfe\xff"):
-		return Encoding{UTF16BE, true}
-	case len(head) < sniffLen:
-	case head[0] != 0 && head[1] == 0 && head[2] != 0 && head[3] == 0:
-		return Encoding{UTF16LE, false}
-	case head[0] == 0 && head[1] != 0 && head[2] == 0 && head[3] != 0:
-		return Encoding{UTF16BE, false}
-	}
-	return Encoding{UTF8, false}
+// NewReader converts r to UTF-8 if it starts with a BOM, and drops the BOM. It passes other input on unchanged.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, lossless{unicode.BOMOverride(transform.Nop)})
 }
 
-// Sniff detects the encoding of r and returns a reader of the same, unchanged bytes. It never waits for input beyond the first
-// newline, so a short first line from a pipe or a terminal is not held back. A read error is left for the returned reader.
-func Sniff(r io.Reader) (Encoding, io.Reader) {
-	head := make([]byte, 0, sniffLen)
-	for len(head) < sniffLen && !bytes.Contains(head, []byte("\n")) {
-		n, err := r.Read(head[len(head):sniffLen])
-		head = head[:len(head)+n]
-		if err != nil {
-			r = errorReader{err}
-			break
-		}
-	}
-	return detect(head), io.MultiReader(bytes.NewReader(head), r)
-}
-
-type errorReader struct{ err error }
-
-func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
-
-// decoder converts r to UTF-8. A BOM comes out as U+FEFF.
-func (e Encoding) decoder(r io.Reader) io.Reader {
-	order, endianness := binary.ByteOrder(binary.LittleEndian), unicode.LittleEndian
-	switch e.Charset {
-	case UTF16LE:
-	case UTF16BE:
-		order, endianness = binary.BigEndian, unicode.BigEndian
-	case UTF32:
-		return errorReader{ErrEncoding}
-	default:
-		return r
-	}
-	return transform.NewReader(r, strictUTF16{unicode.UTF16(endianness, unicode.IgnoreBOM).NewDecoder(), order})
-}
-
-// strictUTF16 fails on truncated input and unpaired surrogates, which the wrapped decoder would silently turn into U+FFFD.
-type strictUTF16 struct {
-	transform.Transformer
-	order binary.ByteOrder
-}
+// lossless fails where a conversion yields U+FFFD, which the decoder silently puts in place of malformed UTF-16.
+type lossless struct{ transform.Transformer }
 
 // Transform implements transform.Transformer.
-func (s strictUTF16) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	valid := s.validPrefix(src)
-	nDst, nSrc, err = s.Transformer.Transform(dst, src[:valid], true)
-	switch {
-	case err != nil || valid == len(src):
-	case !atEOF && len(src)-valid < 4:
-		err = transform.ErrShortSrc
-	default:
-		err = ErrEncoding
+func (l lossless) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	nDst, nSrc, err = l.Transformer.Transform(dst, src, atEOF)
+	converted := !bytes.HasSuffix(src[:nSrc], dst[:nDst])
+	if i := bytes.Index(dst[:nDst], []byte("\uFFFD")); converted && i >= 0 {
+		return i, nSrc, ErrEncoding
 	}
 	return nDst, nSrc, err
 }
 
-// validPrefix returns how many bytes at the start of src are whole characters.
-func (s strictUTF16) validPrefix(src []byte) (n int) {
-	for n+2 <= len(src) {
-		switch unit := rune(s.order.Uint16(src[n:])); {
-		case !utf16.IsSurrogate(unit):
-			n += 2
-		case n+4 <= len(src) && utf16.DecodeRune(unit, rune(s.order.Uint16(src[n+2:]))) > 0xFFFF:
-			n += 4
-		default:
-			return n
-		}
+// IsText reports whether b is valid UTF-8 without NUL bytes. Text in an unsupported wide encoding is full of those.
+func IsText(b []byte) bool { return utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 }
+
+// Decode returns raw as NewReader does, with LF line endings. It refuses NUL bytes but not invalid UTF-8, so a Latin-1
+// comment in a PEM file does no harm.
+func Decode(raw []byte) ([]byte, error) {
+	text, err := io.ReadAll(NewReader(bytes.NewReader(raw)))
+	if err != nil || bytes.IndexByte(text, 0) >= 0 {
+		return nil, ErrEncoding
 	}
-	return n
+	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), nil
 }
 
-// Decode returns raw as UTF-8 with LF line endings and no BOM. Input that is not UTF-16 is not validated, so a Latin-1 comment
-// in a PEM file does no harm.
-func Decode(raw []byte) ([]byte, error) {
-	text, err := io.ReadAll(detect(raw).decoder(bytes.NewReader(raw)))
-	if err != nil {
-		return nil, err
-	}
-	return bytes.ReplaceAll(bytes.TrimPrefix(text, []byte(utf8BOM)), []byte("\r\n"), []byte("\n")), nil
+// DecodeSecret returns a token or password as NewReader does, without surrounding white space. It may be binary.
+func DecodeSecret(raw []byte) (string, error) {
+	text, err := io.ReadAll(NewReader(bytes.NewReader(raw)))
+	return string(bytes.TrimSpace(text)), err
 }

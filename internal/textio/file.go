@@ -30,6 +30,9 @@ func ReadFile(path string) ([]byte, error) {
 	return text, nil
 }
 
+// ReadRawSecret reads a file of at most MaxSecretSize bytes, byte for byte. Errors name the file.
+func ReadRawSecret(path string) ([]byte, error) { return readRaw(path, MaxSecretSize) }
+
 // readRaw counts what it reads instead of trusting the file's size, which pipes and devices do not have.
 func readRaw(path string, limit int) ([]byte, error) {
 	f, err := os.Open(path)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"unicode/utf8"
 )
 
 const lineBuffer = 1 << 20
@@ -25,10 +24,10 @@ func RawLines(r io.Reader, limit int) *Lines {
 	return &Lines{r: bufio.NewReaderSize(r, lineBuffer), limit: limit}
 }
 
-// TextLines reads lines of at most limit bytes of UTF-8 from text in the encoding that Sniff found. It drops blank lines,
-// trailing carriage returns, and a BOM at the start of any line, where concatenating files leaves one.
-func TextLines(r io.Reader, e Encoding, limit int) *Lines {
-	l := RawLines(e.decoder(r), limit)
+// TextLines reads lines of at most limit bytes of UTF-8 through NewReader. It drops blank lines, trailing carriage
+// returns, and a BOM at the start of any line, where concatenating files leaves one.
+func TextLines(r io.Reader, limit int) *Lines {
+	l := RawLines(NewReader(r), limit)
 	l.text = true
 	return l
 }
@@ -49,7 +48,7 @@ func (l *Lines) Next() ([]byte, error) {
 			if Blank(line) {
 				continue
 			}
-			if !utf8.Valid(line) {
+			if !IsText(line) {
 				err = ErrEncoding
 			}
 		}

@@ -28,9 +28,9 @@ type Parts struct {
 	joined []byte
 }
 
-// TextParts reads text in the encoding that Sniff found.
-func TextParts(r io.Reader, e Encoding) *Parts {
-	return &Parts{r: bufio.NewReaderSize(e.decoder(r), lineBuffer)}
+// TextParts reads text through NewReader.
+func TextParts(r io.Reader) *Parts {
+	return &Parts{r: bufio.NewReaderSize(NewReader(r), lineBuffer)}
 }
 
 // Next returns the next part, valid until the next call, and io.EOF after the last one. Other errors name the line.
@@ -48,7 +48,7 @@ func (p *Parts) Next() (Part, error) {
 		if !continues {
 			text = bytes.TrimRight(text, "\r")
 		}
-		if err == nil && !utf8.Valid(text) {
+		if err == nil && !IsText(text) {
 			err = ErrEncoding
 		}
 		if err != nil {

@@ -10,8 +10,7 @@ import (
 
 // joinParts returns the lines of text, and the error that ended them.
 func joinParts(t *testing.T, text string) (lines []string, err error) {
-	encoding, r := Sniff(strings.NewReader(text))
-	parts, line := TextParts(r, encoding), ""
+	parts, line := TextParts(strings.NewReader(text)), ""
 	for {
 		part, err := parts.Next()
 		if err != nil {

@@ -1,7 +1,6 @@
 package textio
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -27,18 +26,17 @@ func le(s string) string { return encode16(binary.LittleEndian, s) }
 func be(s string) string { return encode16(binary.BigEndian, s) }
 
 func textLines(input string, limit int) ([]string, error) {
-	e, r := Sniff(iotest.OneByteReader(strings.NewReader(input)))
-	return collect(TextLines(r, e, limit))
+	return collect(TextLines(iotest.OneByteReader(strings.NewReader(input)), limit))
 }
 
 func TestText_EveryEncodingReadsAsTheCleanFile(t *testing.T) {
-	const clean = "one\n\n \nü 上 😀 \uFFFD\n" // the UTF-16 form of 上 contains the byte of a newline
+	const clean = "one\n\n \nü 上 😀\n" // the UTF-16 form of 上 contains the byte of a newline
 	crlf := strings.ReplaceAll(clean, "\n", "\r\n")
-	for _, input := range []string{clean, crlf, utf8BOM + crlf, le(utf8BOM + crlf), be(utf8BOM + clean), le(clean), be(crlf)} {
+	for _, input := range []string{clean, crlf, utf8BOM + crlf, le(utf8BOM + crlf), be(utf8BOM + clean)} {
 		if got, err := Decode([]byte(input)); string(got) != clean || err != nil {
 			t.Errorf("Decode(%q) = %q, %v", input, got, err)
 		}
-		want := slices.Repeat([]string{"one", "ü 上 😀 \uFFFD"}, 2)
+		want := slices.Repeat([]string{"one", "ü 上 😀"}, 2)
 		if got, err := textLines(input+input, len(want[1])); !slices.Equal(got, want) || err != nil {
 			t.Errorf("lines of twice %q = %q, %v", input, got, err)
 		}
@@ -53,16 +51,24 @@ func TestTextLines_MalformedTextIsAnErrorAtItsLine(t *testing.T) {
 			t.Errorf("%q: %q, %v", input, got, err)
 		}
 	}
-	if _, err := textLines("\xff\xfe\x00\x00a\x00\x00\x00", 100); !errors.Is(err, ErrEncoding) {
-		t.Errorf("UTF-32: %v", err)
+}
+
+func TestText_OtherWideEncodingsAreRefused(t *testing.T) {
+	for _, input := range []string{le("ab\n"), be("ab\n"), "\xff\xfe\x00\x00a\x00\x00\x00", "\x00\x00\xfe\xff\x00\x00\x00a"} {
+		if got, err := Decode([]byte(input)); !errors.Is(err, ErrEncoding) {
+			t.Errorf("Decode(%q) = %q, %v", input, got, err)
+		}
+		if got, err := textLines(input, 100); len(got) > 0 || !errors.Is(err, ErrEncoding) {
+			t.Errorf("lines of %q = %q, %v", input, got, err)
+		}
 	}
 }
 
-func TestSniff_DoesNotWaitBeyondTheFirstLine(t *testing.T) {
-	later := strings.NewReader("later")
-	Sniff(io.MultiReader(strings.NewReader("a\n"), later))
-	if later.Len() != len("later") {
-		t.Error("read beyond the first line")
+func TestText_UTF8MayHoldTheReplacementCharacter(t *testing.T) {
+	for _, input := range []string{"a\uFFFD", utf8BOM + "a\uFFFD"} {
+		if got, err := Decode([]byte(input)); string(got) != "a\uFFFD" || err != nil {
+			t.Errorf("Decode(%q) = %q, %v", input, got, err)
+		}
 	}
 }
 
@@ -74,26 +80,22 @@ func TestFiles_HugeFileIsRefusedWithTheLimit(t *testing.T) {
 	if _, err := ReadFile(path); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "16 MiB") {
 		t.Errorf("ReadFile: %v", err)
 	}
-	if _, err := ReadSecret(path); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "1 MiB") {
-		t.Errorf("ReadSecret: %v", err)
+	if _, err := ReadRawSecret(path); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "1 MiB") {
+		t.Errorf("ReadRawSecret: %v", err)
 	}
 }
 
-func TestParseSecret(t *testing.T) {
-	for _, c := range []struct{ raw, text, quirks string }{
-		{"", "", ""},
-		{"s3cret\r\n\r\n", "s3cret", ""},
-		{"#s3cret\n", "#s3cret", ""},
-		{"s3cret \n", "s3cret", "leading or trailing white space"},
-		{le(utf8BOM + "s3cret\r\n"), "s3cret", "UTF-16 encoding"},
-		{utf8BOM + "s3cret\n# team a\n", "s3cret", "a byte order mark and 2 lines"},
-		{"# team a\n\ns3cret", "s3cret", "3 lines"},
-		{"old\nnew\n", "", "2 lines"},
-		{"\x80\n\x81", "", ""},
+func TestDecodeSecret(t *testing.T) {
+	for raw, want := range map[string]string{
+		"": "", "s3cret\r\n\r\n": "s3cret", "#s3cret\n": "#s3cret", " s3cret \n": "s3cret", utf8BOM + "s3cret\n": "s3cret",
+		le(utf8BOM + "s3cret\r\n"): "s3cret", "\x80\x00\r\n\x81\n": "\x80\x00\r\n\x81",
 	} {
-		if s := ParseSecret([]byte(c.raw)); string(s.Raw) != c.raw || s.Text != c.text || s.Quirks != c.quirks {
-			t.Errorf("%q: %q", c.raw, s)
+		if got, err := DecodeSecret([]byte(raw)); got != want || err != nil {
+			t.Errorf("%q: %q, %v", raw, got, err)
 		}
+	}
+	if _, err := DecodeSecret([]byte(le(utf8BOM+"s3cret") + "x")); !errors.Is(err, ErrEncoding) {
+		t.Errorf("truncated UTF-16: %v", err)
 	}
 }
 
@@ -103,8 +105,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, input string) {
-		e, r := Sniff(strings.NewReader(input))
-		if lines, err := readLines(r, len(input)); err != nil || strings.Join(lines, "\n") != strings.TrimSuffix(input, "\n") {
+		if lines, err := readLines(strings.NewReader(input), len(input)); err != nil || strings.Join(lines, "\n") != strings.TrimSuffix(input, "\n") {
 			t.Fatalf("raw lines %q, %v", lines, err)
 		}
 		lines, _ := textLines(input, 20)
@@ -113,12 +114,10 @@ func FuzzRead(f *testing.F) {
 				t.Fatalf("text line %q", line)
 			}
 		}
-		text, err := io.ReadAll(e.decoder(strings.NewReader(input)))
-		if err == nil && ((e.Charset == UTF16LE && le(string(text)) != input) || (e.Charset == UTF16BE && be(string(text)) != input)) {
+		text, err := io.ReadAll(NewReader(strings.NewReader(input)))
+		marked := utf8BOM + string(text)
+		if err == nil && !slices.Contains([]string{string(text), marked, le(marked), be(marked)}, input) {
 			t.Fatalf("decoded as %q", text)
-		}
-		if s := ParseSecret([]byte(input)); s.Quirks == "" && s.Text != "" && s.Text != string(bytes.TrimRight(s.Raw, "\r\n")) {
-			t.Fatalf("secret %q differs from the file for no stated reason", s.Text)
 		}
 	})
 }

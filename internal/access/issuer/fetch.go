@@ -59,7 +59,7 @@ type fetcher struct {
 
 	// These are nil if they are not configured, and until they have been read once.
 	roots *credfile.File[credfile.CAs]
-	token *credfile.File[textio.Secret]
+	token *credfile.File[string]
 }
 
 func (f *fetcher) openFiles() (err error) {
@@ -88,7 +88,7 @@ func (f *fetcher) fetch(ctx context.Context) (keySet, error) {
 		secure.RootCAs = f.roots.Current().Pool
 	}
 	if f.token != nil {
-		token = f.token.Current().Text
+		token = f.token.Current()
 	}
 	web := &http.Client{CheckRedirect: checkRedirect, Transport: &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true,

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster"
@@ -91,11 +92,11 @@ func (c *Config) Secret() ([]byte, error) {
 	if c.PeerSecretFile == "" {
 		return nil, nil
 	}
-	file, err := textio.ReadSecret(c.PeerSecretFile)
+	raw, err := textio.ReadRawSecret(c.PeerSecretFile)
 	if err != nil {
 		return nil, fmt.Errorf("peer_secret_file: %w", err)
 	}
-	text := bytes.TrimSpace(file.Raw)
+	text := bytes.TrimSpace(raw)
 	if len(text) < minSecret || len(text) > maxSecret {
 		return nil, fmt.Errorf("peer_secret_file: %s holds a secret of %d bytes: use %d to %d, "+
 			"the same on all nodes (openssl rand -hex 32)",
@@ -109,12 +110,23 @@ func (c *Config) secretWarnings() []string {
 	if info, err := os.Stat(c.PeerSecretFile); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	file, err := textio.ReadSecret(c.PeerSecretFile)
-	if err != nil || file.Quirks == "" || file.Text == string(bytes.TrimSpace(file.Raw)) {
+	raw, err := textio.ReadRawSecret(c.PeerSecretFile)
+	if err != nil {
+		return nil
+	}
+	var extra string
+	switch text, err := textio.DecodeSecret(raw); {
+	case err != nil || !textio.IsText([]byte(text)):
+		return nil // a binary secret
+	case text != string(bytes.TrimSpace(raw)):
+		extra = "a byte order mark"
+	case strings.Contains(text, "\n"):
+		extra = "several lines"
+	default:
 		return nil
 	}
 	return []string{fmt.Sprintf("peer_secret_file %s has %s; all of it is part of the secret, "+
-		"so every node needs a byte-for-byte copy", c.PeerSecretFile, file.Quirks)}
+		"so every node needs a byte-for-byte copy", c.PeerSecretFile, extra)}
 }
 
 // checkCluster reports every problem with the cluster settings.

@@ -123,8 +123,8 @@ func TestInput_PeerSecretKeepsItsBytesAndNamesWhatAnEditorAdded(t *testing.T) {
 		{"\n " + secret + " \r\n\r\n", secret, ""},
 		{"\xff\xfe\x00\xd8" + secret, "\xff\xfe\x00\xd8" + secret, ""},
 		{"\ufeff" + secret + "\n", "\ufeff" + secret, "byte order mark"},
-		{"# prod\r\n" + secret + "\r\n", "# prod\r\n" + secret, "2 lines"},
-		{wide, wide, "UTF-16"},
+		{"# prod\r\n" + secret + "\r\n", "# prod\r\n" + secret, "several lines"},
+		{wide, wide, "byte order mark"},
 	} {
 		config := Config{PeerSecretFile: secretFile(t, c.file)}
 		if got, err := config.Secret(); err != nil || string(got) != c.want {

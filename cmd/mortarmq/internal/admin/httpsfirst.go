@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // httpsFirst reaches the admin ports of brokers whose client ports have TLS, unless --admin demands HTTPS. They may
@@ -20,7 +19,7 @@ type httpsFirst struct {
 	plain *transport
 }
 
-func (h httpsFirst) do(req *http.Request, token func() (textio.Secret, error)) (*http.Response, error) {
+func (h httpsFirst) do(req *http.Request, token func() (string, error)) (*http.Response, error) {
 	// The port must prove to be the server that the user named, even if it is reached through loopback.
 	resp, err := doCopy(h.https(h.inv.ServerNameOf(req.URL.Host), token), "https", req)
 	if name := h.serverIn(err); name != "" {
@@ -35,7 +34,7 @@ func (h httpsFirst) do(req *http.Request, token func() (textio.Secret, error)) (
 }
 
 // https returns a transport that verifies certificates for serverName, or for the request's host if that is empty.
-func (h httpsFirst) https(serverName string, token func() (textio.Secret, error)) *transport {
+func (h httpsFirst) https(serverName string, token func() (string, error)) *transport {
 	config := h.secure.Clone()
 	config.ServerName = serverName
 	https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}

@@ -6,14 +6,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
 // transport sends requests to the admin port. It sends the token only to a port that asks for one.
 type transport struct {
 	http   *http.Client
 	scheme string
-	token  func() (textio.Secret, error)
+	token  func() (string, error)
 	// exposesToken means that the client port uses TLS and the admin port does not.
 	exposesToken bool
 	// either, if set, sends the requests instead.
@@ -45,8 +45,8 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	token, err := t.token()
-	if err == nil && token.Text == "" {
-		return resp, nil
+	if err == nil && credfile.OneLine(token) != nil {
+		return resp, nil // there is no token, or no header can hold it
 	}
 	_ = resp.Body.Close()
 	switch {
@@ -63,7 +63,7 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	req.Header.Set("Authorization", "Bearer "+token.Text)
+	req.Header.Set("Authorization", "Bearer "+token)
 	direct := *t.http // a redirect could take the token to another port
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return direct.Do(req)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // AdminHosts returns the addresses in --admin, completed with the default port, or else derives them from --server.
@@ -108,9 +107,9 @@ func IsLocalHost(host string) bool {
 
 // AdminToken returns the token for an admin port that asks for one. A context's token goes only to the admin addresses
 // that it names, or that are derived from its servers.
-func (inv *Invocation) AdminToken() (textio.Secret, error) {
+func (inv *Invocation) AdminToken() (string, error) {
 	if c := inv.context.tokenFrom; c != nil && !inv.AdminGuessed() && !c.NamesAdmins(inv.Admin, DefaultAdminPort) {
-		return textio.Secret{}, exit.Usagef("the admin port needs a token, "+
+		return "", exit.Usagef("the admin port needs a token, "+
 			"but context %q does not name its address: save the context with --admin, or use --token-file", c.Name)
 	}
 	return inv.requiredToken()

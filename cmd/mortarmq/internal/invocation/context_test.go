@@ -61,7 +61,7 @@ func TestContext_FlagsAndEnvironmentWin(t *testing.T) {
 			inv := parsed(t, c.flags)
 			hosts, err := inv.AdminHosts()
 			secret, _ := inv.readToken()
-			if got := fmt.Sprintf("%s %v %s %v", inv.Server, hosts, secret.Text, inv.tls.on); err != nil || got != c.want {
+			if got := fmt.Sprintf("%s %v %s %v", inv.Server, hosts, secret, inv.tls.on); err != nil || got != c.want {
 				t.Errorf("got %q, %v; want %q", got, err, c.want)
 			}
 		})

@@ -1,17 +1,16 @@
 package invocation
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/credfile"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // MaxTokenLen is the longest token that the wire format allows, in bytes.
@@ -20,7 +19,7 @@ const MaxTokenLen = 1<<16 - 1
 // credentials are opened at their first use, and then shared by all connections of the command.
 type credentials struct {
 	tokenOnce sync.Once
-	token     *credfile.File[textio.Secret]
+	token     *credfile.File[string]
 	tokenErr  error
 
 	tlsOnce sync.Once
@@ -43,15 +42,16 @@ func withoutTime(groups []string, attr slog.Attr) slog.Attr {
 
 // readToken returns the current token from the flag, the file or the environment, in this order. Once it has
 // succeeded, it does not fail.
-func (inv *Invocation) readToken() (textio.Secret, error) {
+func (inv *Invocation) readToken() (string, error) {
 	if err := inv.useContext(); err != nil {
-		return textio.Secret{}, err
+		return "", err
 	}
 	switch {
 	case inv.token != "" && inv.tokenFile != "":
-		return textio.Secret{}, exit.Usagef("--token and --token-file cannot be used together")
+		return "", exit.Usagef("--token and --token-file cannot be used together")
 	case inv.tokenFile == "":
-		return textio.ParseSecret([]byte(cmp.Or(inv.token, os.Getenv(EnvToken)))), nil
+		// A Kubernetes secret made from a file keeps its line ending.
+		return strings.TrimRight(cmp.Or(inv.token, os.Getenv(EnvToken)), "\r\n"), nil
 	}
 	c := &inv.credentials
 	c.tokenOnce.Do(func() {
@@ -59,15 +59,13 @@ func (inv *Invocation) readToken() (textio.Secret, error) {
 		c.token, c.tokenErr = credfile.OpenSecret(source, checkTokenLen, inv.Logger())
 	})
 	if c.tokenErr != nil {
-		return textio.Secret{}, exit.Usagef("%w", c.tokenErr)
+		return "", exit.Usagef("%w", c.tokenErr)
 	}
-	token := c.token.Current()
-	token.Raw = withoutLineEnd(token.Raw)
-	return token, nil
+	return c.token.Current(), nil
 }
 
 // requiredToken is readToken for a port that has asked for a token.
-func (inv *Invocation) requiredToken() (textio.Secret, error) {
+func (inv *Invocation) requiredToken() (string, error) {
 	token, err := inv.readToken()
 	if err == nil {
 		err = inv.checkNotEmpty(token)
@@ -77,18 +75,16 @@ func (inv *Invocation) requiredToken() (textio.Secret, error) {
 
 // checkNotEmpty explains a refused login if the token file is empty. That alone is no error, because a broker without
 // tokens accepts it.
-func (inv *Invocation) checkNotEmpty(token textio.Secret) error {
-	if inv.tokenFile == "" || len(bytes.TrimSpace(token.Raw)) > 0 {
+func (inv *Invocation) checkNotEmpty(token string) error {
+	if inv.tokenFile == "" || token != "" {
 		return nil
 	}
 	return exit.Refusedf("the broker needs a token, but %s is empty: "+
 		"write the token into that file, or name another with --token-file", inv.tokenFile)
 }
 
-func withoutLineEnd(raw []byte) []byte { return bytes.TrimRight(raw, "\r\n") }
-
-func checkTokenLen(token textio.Secret) error {
-	if n := len(withoutLineEnd(token.Raw)); n > MaxTokenLen {
+func checkTokenLen(token string) error {
+	if n := len(token); n > MaxTokenLen {
 		return fmt.Errorf("has %d bytes; the limit for a token is %d", n, MaxTokenLen)
 	}
 	return nil

@@ -1,7 +1,6 @@
 package invocation
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -13,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
-	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -69,17 +68,14 @@ func (inv *Invocation) Request(ctx context.Context, do func(ctx context.Context,
 	return do(ctx, c)
 }
 
-func asSaved(token textio.Secret) string { return string(token.Raw) }
-func asText(token textio.Secret) string  { return token.Text }
-
 // withToken has the client read a regular file again whenever it needs a token, so that another program can renew it.
-func (inv *Invocation) withToken(token textio.Secret, form func(textio.Secret) string) client.Option {
-	if !isRegularFile(inv.tokenFile) || form(token) == "" {
-		return client.WithToken(form(token))
+func (inv *Invocation) withToken(token string) client.Option {
+	if !isRegularFile(inv.tokenFile) || token == "" {
+		return client.WithToken(token)
 	}
 	return clienthook.FileTokens(inv.tokenFile, func() string {
 		current, _ := inv.readToken() // only the first call can fail
-		return form(current)
+		return current
 	}).(client.Option)
 }
 
@@ -89,21 +85,15 @@ func isRegularFile(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// dialWithToken first sends the token as it was saved, because the broker may hold the digest of exactly those bytes.
-// If that is refused, it sends the token without what an editor added.
-func (inv *Invocation) dialWithToken(ctx context.Context, token textio.Secret,
-	opts []client.Option) (*client.Client, error) {
-	c, err := client.Dial(ctx, inv.Server, append(opts, inv.withToken(token, asSaved))...)
-	if errors.Is(err, protocol.CodeAuthFailed) && token.Text != "" && token.Text != string(token.Raw) {
-		c, err = client.Dial(ctx, inv.Server, append(opts, inv.withToken(token, asText))...)
-	}
-	switch {
-	case !errors.Is(err, protocol.CodeAuthFailed):
-	case inv.checkNotEmpty(token) != nil:
-		err = fmt.Errorf("%w (%s)", inv.checkNotEmpty(token), protocol.CodeAuthFailed.Name())
-	case token.Quirks != "":
-		err = fmt.Errorf("%w; %s has %s: it should be one line of UTF-8 with only the token",
-			err, cmp.Or(inv.tokenFile, "the value given"), token.Quirks)
+// dialWithToken connects, and explains a refused login if the token file is the likely cause.
+func (inv *Invocation) dialWithToken(ctx context.Context, token string, opts []client.Option) (*client.Client, error) {
+	c, err := client.Dial(ctx, inv.Server, append(opts, inv.withToken(token))...)
+	if errors.Is(err, protocol.CodeAuthFailed) && inv.tokenFile != "" {
+		if empty := inv.checkNotEmpty(token); empty != nil {
+			err = fmt.Errorf("%w (%s)", empty, protocol.CodeAuthFailed.Name())
+		} else if untidy := credfile.OneLine(token); untidy != nil {
+			err = fmt.Errorf("%w; %s %w", err, inv.tokenFile, untidy)
+		}
 	}
 	return c, inv.BrokerError(err)
 }

@@ -7,17 +7,16 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/credfile"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // ListenerLogin returns the current token and TLS configuration for another listener of the broker, such as Kafka's.
 // secure is nil if TLS is off. Call CheckListenerHost before each connection.
-func (inv *Invocation) ListenerLogin() (token func() textio.Secret, secure *credfile.ClientTLS, err error) {
+func (inv *Invocation) ListenerLogin() (token func() string, secure *credfile.ClientTLS, err error) {
 	if _, err := inv.readToken(); err != nil {
 		return nil, nil, err
 	}
 	secure, err = inv.tlsFiles()
-	return func() textio.Secret {
+	return func() string {
 		current, _ := inv.readToken() // only the first call can fail
 		return current
 	}, secure, err

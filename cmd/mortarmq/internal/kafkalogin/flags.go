@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/credfile"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // Flags describe the connection to a broker that does not share the token and the TLS settings of other commands.
@@ -66,16 +65,16 @@ func (f *Flags) Login(side string, log *slog.Logger) (l Login, err error) {
 		return l, exit.Usagef("%s is %q: use plain, scram-sha-256 or scram-sha-512", f.flag("sasl"), f.mechanism)
 	}
 	l.password, err = f.openPassword(log)
-	if err == nil && (f.user == "" || len(l.password().Raw) == 0) {
+	if err == nil && (f.user == "" || l.password() == "") {
 		err = exit.Usagef("%s needs %s, and a password in %s or %s",
 			f.flag("sasl"), f.flag("user"), f.flag("password-file"), f.passwordVariable())
 	}
 	return l, err
 }
 
-func (f *Flags) openPassword(log *slog.Logger) (func() textio.Secret, error) {
+func (f *Flags) openPassword(log *slog.Logger) (func() string, error) {
 	if f.passwordFile == "" {
-		return func() textio.Secret { return textio.ParseSecret([]byte(os.Getenv(f.passwordVariable()))) }, nil
+		return func() string { return strings.TrimRight(os.Getenv(f.passwordVariable()), "\r\n") }, nil
 	}
 	file, err := credfile.OpenSecret(credfile.Source{Name: f.flag("password-file"), Path: f.passwordFile}, nil, log)
 	if err != nil {

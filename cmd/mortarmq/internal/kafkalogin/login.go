@@ -18,7 +18,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/credfile"
-	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 const (
@@ -34,7 +33,7 @@ type Login struct {
 	advice          string
 	tls             *credfile.ClientTLS // nil if TLS is off
 	mechanism, user string
-	password        func() textio.Secret // returns the current one; nil if Kafka needs no login
+	password        func() string // returns the current one; nil if Kafka needs no login
 	// checkAddr, if set, refuses the addresses that must not get the password.
 	checkAddr func(addr string) error
 }
@@ -47,7 +46,7 @@ func ForListener(inv *invocation.Invocation, flag, addrs, user string) (l Login,
 		advice: "that " + flag + " is the Kafka listener, and --tls-ca and --token-file",
 	}
 	l.password, l.tls, err = inv.ListenerLogin()
-	if err == nil && len(l.password().Raw) > 0 {
+	if err == nil && l.password() != "" {
 		l.mechanism = saslPlain
 	}
 	return l, err
@@ -56,21 +55,10 @@ func ForListener(inv *invocation.Invocation, flag, addrs, user string) (l Login,
 // Side returns the name of the cluster in messages.
 func (l Login) Side() string { return l.side }
 
-// A passwordForm says which reading of a password file is sent.
-type passwordForm func(textio.Secret) string
-
-func asSaved(password textio.Secret) string { return strings.TrimRight(string(password.Raw), "\r\n") }
-func asText(password textio.Secret) string  { return password.Text }
-
-// Connect returns a client with further options, once a broker has accepted the login. It first sends the password as
-// it was saved, and then without what an editor may have added. An error has an exit code unless ctx has ended.
+// Connect returns a client with further options, once a broker has accepted the login. An error has an exit code unless
+// ctx has ended.
 func (l Login) Connect(ctx context.Context, timeout time.Duration, opts ...kgo.Opt) (*kgo.Client, error) {
-	c, err := l.connectWith(ctx, timeout, asSaved, opts)
-	if errors.Is(err, kerr.SaslAuthenticationFailed) && l.password != nil {
-		if password := l.password(); password.Text != "" && password.Text != asSaved(password) {
-			c, err = l.connectWith(ctx, timeout, asText, opts)
-		}
-	}
+	c, err := l.connect(ctx, timeout, opts)
 	switch {
 	case err == nil || exit.HasCode(err) || ctx.Err() != nil:
 		return c, err
@@ -86,15 +74,14 @@ func IsRefusal(err error) bool {
 	return fromBroker && !refusal.Retriable
 }
 
-func (l Login) connectWith(ctx context.Context, timeout time.Duration, form passwordForm, extra []kgo.Opt,
-) (*kgo.Client, error) {
+func (l Login) connect(ctx context.Context, timeout time.Duration, extra []kgo.Opt) (*kgo.Client, error) {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(strings.ReplaceAll(l.addrs, " ", ""), ",")...), kgo.Dialer(l.dialer(timeout)),
 		kgo.DisableClientMetrics(), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.RequestTimeoutOverhead(min(max(timeout, time.Second), 15*time.Minute)), // the range that kgo accepts
 	}
 	if l.mechanism != "" {
-		opts = append(opts, kgo.SASL(l.sasl(form)))
+		opts = append(opts, kgo.SASL(l.sasl()))
 	}
 	client, err := kgo.NewClient(append(opts, extra...)...)
 	if err != nil {
@@ -110,9 +97,9 @@ func (l Login) connectWith(ctx context.Context, timeout time.Duration, form pass
 }
 
 // sasl returns a mechanism that gets the current password for each login.
-func (l Login) sasl(form passwordForm) sasl.Mechanism {
+func (l Login) sasl() sasl.Mechanism {
 	scramAuth := func(context.Context) (scram.Auth, error) {
-		return scram.Auth{User: l.user, Pass: form(l.password())}, nil
+		return scram.Auth{User: l.user, Pass: l.password()}, nil
 	}
 	switch l.mechanism {
 	case saslScram256:
@@ -121,7 +108,7 @@ func (l Login) sasl(form passwordForm) sasl.Mechanism {
 		return scram.Sha512(scramAuth)
 	}
 	return plain.Plain(func(context.Context) (plain.Auth, error) {
-		return plain.Auth{User: l.user, Pass: form(l.password())}, nil
+		return plain.Auth{User: l.user, Pass: l.password()}, nil
 	})
 }
 

@@ -39,7 +39,7 @@ func TestLogin_BothSidesFollowTheirFiles(t *testing.T) {
 	// A Kafka client keeps its dialer and its mechanism for as long as it runs.
 	var checks []func(*testca.Authority, string) error
 	for _, l := range []Login{source, target} {
-		dial, mechanism := l.dialer(await.Limit), l.sasl(asSaved)
+		dial, mechanism := l.dialer(await.Limit), l.sasl()
 		checks = append(checks, func(ca *testca.Authority, password string) error {
 			if _, sent, err := mechanism.Authenticate(t.Context(), ""); !strings.HasSuffix(string(sent), password) {
 				return fmt.Errorf("%s gets %q, %w", l.side, sent, err)

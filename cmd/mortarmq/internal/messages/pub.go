@@ -82,8 +82,8 @@ func PubCommand(inv *invocation.Invocation) *cobra.Command {
 same key keep their order; messages without a key are spread over the partitions.
 
 Lines are published byte for byte, including carriage returns, NULs and empty lines. The last line
-needs no newline. If the input has a byte order mark, UTF-16 or CRLF line endings, pub warns:
---text converts such input to clean UTF-8 lines, and --text=false silences the warning.
+needs no newline. If the input has a byte order mark or CRLF line endings, pub warns: --text converts
+such input to clean UTF-8 lines, and --text=false silences the warning. UTF-16 needs its byte order mark.
 
 With --key-separator, blank lines are skipped and a byte order mark turns on --text. The separator
 '\t' means a tab on every line that has no literal \t. The line is not read as CSV: quotes,

@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
@@ -127,8 +128,7 @@ func (in *pubInput) readPart() (textio.Part, error) {
 		return textio.Part{Text: text, Line: in.number()}, err
 	}
 	if in.parts == nil {
-		encoding, r := textio.Sniff(in.source)
-		in.parts = textio.TextParts(r, encoding)
+		in.parts = textio.TextParts(in.source)
 	}
 	part, err := in.parts.Next()
 	if err != nil {
@@ -146,7 +146,9 @@ func (in *pubInput) read() ([]byte, error) {
 	case in.argument > 0:
 		return nil, io.EOF
 	case in.lines == nil:
-		in.open()
+		if err := in.open(); err != nil {
+			return nil, invocation.InputError(err)
+		}
 	}
 	for {
 		line, err := in.lines.Next()
@@ -164,22 +166,32 @@ func (in *pubInput) read() ([]byte, error) {
 }
 
 // open decides how to read the lines. Keyed lines may be binary, so only a byte order mark makes them text.
-func (in *pubInput) open() {
-	encoding, r := textio.Sniff(in.source)
-	limit := protocol.MaxValueLen
+func (in *pubInput) open() error {
+	r, limit := bufio.NewReader(in.source), protocol.MaxValueLen
 	in.decoded = in.o.text
 	if len(in.separator) > 0 {
 		limit += protocol.MaxKeyLen + len(in.separator)
-		in.decoded = in.decoded || (encoding.BOM && !in.o.raw)
+		head, err := r.Peek(1)
+		if err != nil {
+			return err
+		}
+		if head[0] >= utf8.RuneSelf { // otherwise there is no mark, and a short first line must not wait for more input
+			head, _ = r.Peek(len("\uFEFF"))
+		}
+		in.decoded = in.decoded || (!in.o.raw && (hasUTF8BOM(head) || hasUTF16BOM(head)))
 	}
 	if in.decoded {
-		in.lines = textio.TextLines(r, encoding, limit)
-		return
+		in.lines = textio.TextLines(r, limit)
+	} else {
+		in.lines = textio.RawLines(r, limit)
 	}
-	in.lines = textio.RawLines(r, limit)
-	if encoding.Charset != textio.UTF8 && !in.warnedText {
-		in.warnUndecoded("the input looks like " + string(encoding.Charset))
-	}
+	return nil
+}
+
+func hasUTF8BOM(b []byte) bool { return bytes.HasPrefix(b, []byte("\uFEFF")) }
+
+func hasUTF16BOM(b []byte) bool {
+	return bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff"))
 }
 
 // checkLine warns about bytes that an editor probably added to a line.
@@ -190,7 +202,9 @@ func (in *pubInput) checkLine(line []byte) {
 		in.note("warning: line 1 contains carriage returns, which do not end a line; " +
 			`convert CR line endings with tr '\r' '\n'`)
 	case in.decoded:
-	case bytes.HasPrefix(line, []byte("\uFEFF")):
+	case in.lines.Number() == 1 && hasUTF16BOM(line):
+		in.warnUndecoded("the input starts with the byte order mark of UTF-16")
+	case hasUTF8BOM(line):
 		in.warnUndecoded(in.position() + " starts with a byte order mark (BOM)")
 	case bytes.HasSuffix(line, []byte("\r")) && utf8.Valid(line):
 		in.warnUndecoded(in.position() + " ends with a carriage return (CRLF)")
