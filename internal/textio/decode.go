@@ -27,7 +27,9 @@ type lossless struct{ transform.Transformer }
 
 // Transform implements transform.Transformer.
 func (l lossless) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	nDst, nSrc, err = l.Transformer.Transform(dst, src, atEOF)
+	// BOMOverride waits for three bytes, which would hold back a first line of one character from a pipe.
+	shortLine := len(src) == 2 && src[0] < utf8.RuneSelf && src[1] == '\n'
+	nDst, nSrc, err = l.Transformer.Transform(dst, src, atEOF || shortLine)
 	converted := !bytes.HasSuffix(src[:nSrc], dst[:nDst])
 	if i := bytes.Index(dst[:nDst], []byte("\uFFFD")); converted && i >= 0 {
 		return i, nSrc, ErrEncoding

@@ -72,6 +72,14 @@ func TestText_UTF8MayHoldTheReplacementCharacter(t *testing.T) {
 	}
 }
 
+func TestTextLines_DoesNotWaitBeyondTheFirstLine(t *testing.T) {
+	later := strings.NewReader("later")
+	line, err := TextLines(io.MultiReader(strings.NewReader("a\n"), later), 100).Next()
+	if string(line) != "a" || err != nil || later.Len() != len("later") {
+		t.Errorf("got %q, %v, with %d bytes left", line, err, later.Len())
+	}
+}
+
 func TestFiles_HugeFileIsRefusedWithTheLimit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "huge")
 	if err := errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, 3<<30)); err != nil {
