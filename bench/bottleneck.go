@@ -1,17 +1,6 @@
 package bench
 
-import (
-	"cmp"
-	"time"
-)
-
-// Keys of Sample.Values.
-const (
-	// writtenKey is what the servers wrote to storage, in MB/s.
-	writtenKey = "written_mb_per_s"
-	// busiestKey is the share of the time for which the servers' busiest thread ran.
-	busiestKey = "busiest_thread"
-)
+import "cmp"
 
 // saturated is the utilization from which a resource counts as the limit.
 const saturated = 0.8
@@ -30,7 +19,7 @@ type utilization struct {
 // diskRate returns the floor's rate in MB/s: in the same row if possible, since a disk's speed drifts. It returns 0 if
 // the run has none.
 func diskRate(list []*group, r *row) float64 {
-	if g := cmp.Or(find(list, Versus, r.name, floorName, 0), find(list, Versus, largeRow, floorName, 0)); g != nil {
+	if g := cmp.Or(find(list, r.name, floorName), find(list, largeRow, floorName)); g != nil {
 		return g.spread(mbPerSec).median
 	}
 	return 0
@@ -68,17 +57,4 @@ func (u utilization) limit(floor bool) string {
 	default:
 		return "nothing saturated"
 	}
-}
-
-// meterResources runs fn, and records what utilizationOf needs besides the sample's CPU times.
-func (h *host) meterResources(s *Sample, fn func() error) error {
-	threads, began := readThreadTimes(h.pids()), time.Now()
-	before, beforeErr := h.writtenBytes()
-	err := fn()
-	took := time.Since(began).Seconds()
-	if after, afterErr := h.writtenBytes(); beforeErr == nil && afterErr == nil { // not every kernel counts them
-		s.Values[writtenKey] = float64(after-before) / 1e6 / took
-	}
-	s.Values[busiestKey] = readThreadTimes(h.pids()).busiestSince(threads).Seconds() / took
-	return err
 }

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,11 +13,12 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/bench/internal/child"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-// bulkKind, followed by a bulkSpec in JSON, makes RunEchoServer run a bulk client.
-const bulkKind = "bulk:"
+// bulkRole is the role of the child that calls runBulkClient. Its argument is a bulkSpec in JSON.
+const bulkRole = "bulk"
 
 // bulkSpec describes a client that publishes or consumes messages of 1 KiB at full speed.
 type bulkSpec struct {
@@ -26,6 +28,8 @@ type bulkSpec struct {
 	Topic load.Topic
 	// Group is set for a consumer.
 	Group string
+	// Backlog, if set, makes the consumer read so many stored messages again and again, each time as a new group.
+	Backlog uint64
 	// Crowd, if set, replaces the client by many consumers. It completes one "message", when all of them have started.
 	Crowd *load.Crowd
 }
@@ -33,7 +37,7 @@ type bulkSpec struct {
 // bulkSpecOf returns a producer that uses the same library as the entrant.
 func bulkSpecOf(e *entrant, topic load.Topic) bulkSpec {
 	if e.system.name == mortardName || e.system.name == releaseName {
-		return bulkSpec{Addr: e.host.mortard.addr, Topic: topic}
+		return bulkSpec{Addr: e.host.addr, Topic: topic}
 	}
 	return bulkSpec{Addr: e.host.kafkaAddr, Kafka: true, Topic: topic}
 }
@@ -51,17 +55,24 @@ func (b *bulkSpec) open(ctx context.Context) (run func() error, completed func()
 	}
 	if b.Group != "" {
 		var received atomic.Uint64
-		job := load.Job{Kind: load.Drain, Topic: b.Topic, Group: b.Group, Count: math.MaxUint64}
-		return func() error {
-			_, err := library.Run(ctx, job, &received)
-			return err
-		}, received.Load, nil
+		return func() error { return b.consume(ctx, library, &received) }, received.Load, nil
 	}
 	sender, err := library.Open(ctx, load.Job{Kind: load.Publish, Topic: b.Topic, Size: kib})
 	if err != nil {
 		return nil, nil, err
 	}
 	return func() error { return sender.Run(0, nil) }, sender.Completed, nil
+}
+
+// consume reads until an error occurs.
+func (b *bulkSpec) consume(ctx context.Context, library load.Library, received *atomic.Uint64) error {
+	job := load.Job{Kind: load.Drain, Topic: b.Topic, Count: cmp.Or(b.Backlog, math.MaxUint64)}
+	for pass := 0; ; pass++ {
+		job.Group = fmt.Sprint(b.Group, "-", pass)
+		if _, err := library.Run(ctx, job, received); err != nil {
+			return err
+		}
+	}
 }
 
 // runBulkClient is the child's side of bulkProcess. It prints its count of messages when it is ready. The first line
@@ -98,6 +109,7 @@ type bulkProcess struct {
 	cmd      *exec.Cmd
 	requests io.Writer
 	counts   *bufio.Reader
+	consumes bool
 }
 
 // bulkClients are the processes that load one topic.
@@ -126,7 +138,7 @@ func startBulkProcess(ctx context.Context, spec bulkSpec) (*bulkProcess, error) 
 	if err != nil {
 		return nil, err
 	}
-	cmd, err := selfCommand(ctx, bulkKind+string(specJSON))
+	cmd, err := child.Command(ctx, bulkRole, string(specJSON))
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +150,7 @@ func startBulkProcess(ctx context.Context, spec bulkSpec) (*bulkProcess, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &bulkProcess{cmd, requests, bufio.NewReader(counts)}, cmd.Start()
+	return &bulkProcess{cmd, requests, bufio.NewReader(counts), spec.Group != ""}, cmd.Start()
 }
 
 // begin starts the load.

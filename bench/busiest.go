@@ -1,42 +1,6 @@
 package bench
 
-import (
-	"fmt"
-	"os"
-	"path/filepath"
-	"time"
-
-	"github.com/mortarmq/mortarmq/internal/benchreport"
-)
-
-// threadTimes is how long each thread of some processes has run, by the path of its schedstat (proc(5)).
-type threadTimes map[string]time.Duration
-
-func readThreadTimes(pids []int) threadTimes {
-	times := threadTimes{}
-	for _, pid := range pids {
-		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
-		for _, file := range files {
-			text, _ := os.ReadFile(file) // empty if the thread has ended
-			var ran time.Duration
-			if _, err := fmt.Sscan(string(text), &ran); err == nil {
-				times[file] = ran
-			}
-		}
-	}
-	return times
-}
-
-// busiestSince returns the most that any one thread has run since an earlier reading.
-func (t threadTimes) busiestSince(before threadTimes) (most time.Duration) {
-	for thread, ran := range t {
-		most = max(most, ran-before[thread])
-	}
-	return most
-}
-
-// threadPerGB is the CPU time of the busiest thread in s/GB.
-func threadPerGB(s *Sample) float64 { return s.ThreadSecondsPerMillion * 1000 / float64(s.Size) }
+import "github.com/mortarmq/mortarmq/internal/benchreport"
 
 // shardLimit estimates the MB/s at which one shard would keep the busiest thread running all the time. It is 0 for a
 // system without shards. With several, it assumes that the thread served only one of them, which errs on the low side.

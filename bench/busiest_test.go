@@ -1,22 +1,9 @@
 package bench
 
 import (
-	"os"
 	"slices"
 	"testing"
-	"time"
 )
-
-func TestThreadTimes_FindTheBusiestSinceAReading(t *testing.T) {
-	before := threadTimes{"idle": time.Hour, "shard": time.Second, "ended": time.Minute}
-	after := threadTimes{"idle": time.Hour, "shard": 4 * time.Second, "new": 2 * time.Second}
-	if got := after.busiestSince(before); got != 3*time.Second {
-		t.Errorf("the busiest thread ran for %v, want 3s", got)
-	}
-	if got := readThreadTimes([]int{os.Getpid()}).busiestSince(nil); got <= 0 {
-		t.Errorf("this process's busiest thread has run for %v", got)
-	}
-}
 
 // withThread returns three turns of a system whose busiest thread takes perGB seconds for each GB.
 func withThread(row, system string, perGB float64, shards int) []Sample {
@@ -49,20 +36,4 @@ func TestAgainstBase_ComparesTheBusiestThread(t *testing.T) {
 	table := againstBase.table(groups(slices.Concat(
 		withThread(largeRow, mortardName, 0.4, 1), withThread(largeRow, baseSystems[mortardName], 0.5, 1))))
 	wantAll(t, table.Markdown(), "thread s/GB", "0.80")
-}
-
-func TestRun_RecordsTheBusiestThreadOfARealBroker(t *testing.T) {
-	cfg := briefVersus(t, largeRow)
-	cfg.Versus.Systems, cfg.Versus.WarmupLimit, cfg.Release = []string{mortardName}, 0, ""
-	samples, err := Run(t.Context(), cfg, t.Output())
-	if err != nil || len(samples) == 0 {
-		t.Fatalf("%d samples: %v", len(samples), err)
-	}
-	for _, s := range samples {
-		if s.ThreadSecondsPerMillion <= 0 || s.ThreadSecondsPerMillion > s.CPUSecondsPerMillion || s.Shards == 0 {
-			t.Errorf("%d shards took %v s per million messages, and the busiest thread %v",
-				s.Shards, s.CPUSecondsPerMillion, s.ThreadSecondsPerMillion)
-		}
-	}
-	t.Log(busiestThreadTable(groups(samples)).Text())
 }

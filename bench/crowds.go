@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	slowCrowdRow    = "beside-slow-consumers"
-	waitingCrowdRow = "beside-waiting-consumers"
 	// aloneP99Key names, in Sample.Values, the quiet topic's p99 in milliseconds just before the crowd arrived.
 	aloneP99Key = "alone_p99_ms"
 	// crowdStartKey names the seconds from the crowd's arrival to the timed part, without the lead-ins. A stall in that
@@ -35,8 +33,8 @@ var (
 
 func crowdRows() []*row {
 	return []*row{
-		slowCrowd.row(slowCrowdRow, "Beside 20 slow consumers"),
-		waitingCrowd.row(waitingCrowdRow, "Beside 2,000 waiting consumers"),
+		slowCrowd.row("beside-slow-consumers", "Beside 20 slow consumers"),
+		waitingCrowd.row("beside-waiting-consumers", "Beside 2,000 waiting consumers"),
 	}
 }
 

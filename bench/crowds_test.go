@@ -3,14 +3,14 @@ package bench
 import "testing"
 
 func TestCrowds_MeasureAQuietTopicAloneAndBesideThem(t *testing.T) {
-	cfg := briefVersus(t, slowCrowdRow)
-	cfg.Release, cfg.Versus.WarmupLimit = "", 0
+	cfg := briefConfig(t, "beside-slow-consumers")
+	cfg.Base, cfg.WarmupLimit = "", 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	small := slowCrowd
 	small.Consumers, small.partitions, small.backlog = 2, 2, 100
 	st.trial = small.trial
 	before := children()
-	a.runRow(t.Context(), st, false)
+	a.runRow(t.Context(), st)
 	if left := children() - before - len(a.hosts); len(a.samples) != 2 || left > 0 {
 		t.Fatalf("got %d samples and %v, and %d clients still run", len(a.samples), a.errs, left)
 	}

@@ -10,21 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-// The rows of the Versus workload that have the shapes of a deployment.
 const (
-	pacedRow          = "publish-5000"
-	publishersRow     = "publishers-1000"
-	groupsRow         = "groups-50"
-	widePartitionsRow = "partitions-1000"
-	steadyNeighborRow = "beside-100mb"
-	lz4Row            = "java-lz4"
-	zstdRow           = "java-zstd"
-	steadyJavaRow     = "java-lz4-20000"
-)
-
-const (
-	// modelFlush is the time of a flush on the modelled device.
-	modelFlush = "500us"
+	// primeMessages open the connections of the busy topic's producer, and reach every partition.
+	primeMessages = 4096
 	// javaCPUsKey names, in Sample.Values, the number of CPUs that the Java producer kept busy.
 	javaCPUsKey = "java_client_cpus"
 	// neighborRate messages of 1 KiB are 100 MB.
@@ -41,23 +29,24 @@ func deployedRows() []*row {
 		java = []string{javaSystem, kafkaJavaSystem}
 	)
 	return asDeployed(1, []*row{
-		{name: pacedRow, title: "Publish 5,000/s", job: load.Job{Kind: load.Paced, Rate: 5000},
+		{name: "publish-5000", title: "Publish 5,000/s", job: load.Job{Kind: load.Paced, Rate: 5000},
 			systems: append(slices.Clone(all), tlsSystem, kafkaTLSSystem)},
-		{name: publishersRow, title: "1,000 publishers", job: load.Job{Kind: load.Paced, Rate: 5000, Producers: 1000},
+		{name: "publishers-1000", title: "1,000 publishers", job: load.Job{Kind: load.Paced, Rate: 5000, Producers: 1000},
 			systems: append(slices.Clone(all), tlsSystem)},
 		{name: "publishers-1000-waiting", title: "1,000 waiting publishers",
 			job: load.Job{Kind: load.Single, Producers: 1000}, systems: both},
-		{name: groupsRow, title: "50 groups, 100/s", job: load.Job{Kind: load.Deliver, Rate: 100, Groups: 50},
+		{name: "groups-50", title: "50 groups, 100/s", job: load.Job{Kind: load.Deliver, Rate: 100, Groups: 50},
 			partitions: 1, systems: all},
 		{name: "groups-50-busy", title: "50 groups, 500/s", job: load.Job{Kind: load.Deliver, Rate: 500, Groups: 50},
 			partitions: 1, systems: []string{mortardName}},
-		{name: widePartitionsRow, title: "1,000 partitions", job: load.Job{Kind: load.Paced, Rate: 2000, Keyed: true},
+		{name: "partitions-1000", title: "1,000 partitions",
+			job:        load.Job{Kind: load.Paced, Rate: 2000, Keyed: true},
 			partitions: 1000, trial: onKeptTopic, systems: all},
-		{name: steadyNeighborRow, title: "Beside 100 MB/s", job: load.Job{Kind: load.Deliver, Rate: 500},
+		{name: "beside-100mb", title: "Beside 100 MB/s", job: load.Job{Kind: load.Deliver, Rate: 500},
 			trial: besidePublisher, systems: all},
-		{name: lz4Row, title: "Java, lz4", job: load.Job{Kind: load.Publish, Compression: "lz4"}, systems: java},
-		{name: zstdRow, title: "Java, zstd", job: load.Job{Kind: load.Publish, Compression: "zstd"}, systems: java},
-		{name: steadyJavaRow, title: "Java, lz4, 20,000/s",
+		{name: "java-lz4", title: "Java, lz4", job: load.Job{Kind: load.Publish, Compression: "lz4"}, systems: java},
+		{name: "java-zstd", title: "Java, zstd", job: load.Job{Kind: load.Publish, Compression: "zstd"}, systems: java},
+		{name: "java-lz4-20000", title: "Java, lz4, 20,000/s",
 			job: load.Job{Kind: load.Paced, Compression: "lz4", Rate: 20_000}, systems: java},
 	})
 }
@@ -86,13 +75,10 @@ func deployedClusterRows() []*row {
 
 func asDeployed(nodes int, rows []*row) []*row {
 	for _, r := range rows {
-		r.deployed, r.nodes = true, nodes
+		r.sets, r.nodes = []string{deployedSet}, nodes
 	}
 	return rows
 }
-
-// DeployedRows returns those of VersusRows that have the shapes of a deployment.
-func DeployedRows() []string { return rowNames(func(r *row) bool { return r.deployed }) }
 
 // meterJava runs fn and records the load of a Java producer, whose one compressing thread can limit the rate.
 func (e *entrant) meterJava(s *Sample, fn func() error) error {
@@ -126,14 +112,14 @@ func besidePublisher(ctx context.Context, e *entrant, s *Sample) error {
 				return err
 			}
 			defer g.Close()
-			if err := g.Run(batchWindow, nil); err != nil {
+			if err := g.Run(primeMessages, nil); err != nil {
 				return err
 			}
 			var ended atomic.Bool
 			sent, began := make(chan error, 1), time.Now()
 			go func() { sent <- g.RunAt(neighborRate, func() bool { return !ended.Load() }) }()
 			err = e.measureTimedPart(ctx, s, quiet)
-			rate := float64(g.Completed()-batchWindow) / time.Since(began).Seconds()
+			rate := float64(g.Completed()-primeMessages) / time.Since(began).Seconds()
 			ended.Store(true)
 			s.Values = map[string]float64{"other_topic_mb_per_s": rate * kib / 1e6}
 			s.Overloaded = s.Overloaded || rate < (1-load.Shortfall)*neighborRate

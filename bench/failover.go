@@ -23,7 +23,7 @@ const (
 	electionsKey = "elections"
 )
 
-// failover is the loss of a leader in one of FailoverRows.
+// failover is the loss of a leader in a failover row.
 type failover struct {
 	// signal is SIGKILL, which resets the leader's connections, or SIGSTOP, which leaves them silent.
 	signal syscall.Signal
@@ -54,7 +54,8 @@ func failoverRows() (rows []*row) {
 	add := func(state string, f failover) {
 		rows = append(rows, &row{name: fmt.Sprintf("fault-%s-lease-%d", strings.ToLower(state), f.lease.Milliseconds()),
 			title: state, failover: &f, trial: f.measure, figures: figures, systems: []string{mortardName},
-			defaultRounds: failoverRounds, turnLength: 300 * time.Millisecond, extra: true})
+			defaultRounds: failoverRounds, turnLength: 300 * time.Millisecond, sets: []string{failoverSet, faultsSet},
+			extra: true})
 	}
 	for _, lease := range []time.Duration{time.Second, 200 * time.Millisecond} {
 		add("Killed", failover{syscall.SIGKILL, lease})
@@ -62,10 +63,6 @@ func failoverRows() (rows []*row) {
 	}
 	return rows
 }
-
-// FailoverRows returns those of VersusRows that measure the longest wait of Go and JavaScript applications when the
-// leader is lost.
-func FailoverRows() []string { return rowNames(func(r *row) bool { return r.failover != nil }) }
 
 // checkNode returns an error if this machine cannot run JavaScript.
 var checkNode = sync.OnceValue(func() error {
@@ -86,7 +83,7 @@ func (f *failover) measure(ctx context.Context, e *entrant, s *Sample) error {
 			}
 		}
 		// The fault comes at any time between two heartbeats.
-		if err := sleepFor(ctx, e.r.cfg.Duration+rand.N(c.heartbeat)); err != nil {
+		if err := sleepFor(ctx, e.length+rand.N(c.heartbeat)); err != nil {
 			return err
 		}
 		var err error
@@ -95,7 +92,7 @@ func (f *failover) measure(ctx context.Context, e *entrant, s *Sample) error {
 	})
 }
 
-// failoverTrial is one turn of one of FailoverRows.
+// failoverTrial is one turn of a failover row.
 type failoverTrial struct {
 	*failover
 	cluster   *appCluster

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -39,19 +38,13 @@ func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 	}
 	c := &appCluster{heartbeat: min(defaultHeartbeat, lease/4), kit: kit, live: []int{0, 1, 2}}
 	settings := map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}
-	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, e.row.name), workload: Versus,
-		// With WebSocket, a node takes only a third as many connections.
-		target: &target{release: e.system.name == releaseName, webSocket: e.row.failover != nil, settings: settings}}
-	if !r.cfg.JournalForAll {
-		r.target.settings = withSmallJournals(r.target.settings)
-	}
-	c.nodes, err = r.startNodes(ctx, harness.ClusterSize, false)
-	if err == nil {
-		err = errors.Join(fn(c), c.nodes.Crashed())
-	}
-	c.killApps()
-	c.nodes.Kill()
-	return errors.Join(err, os.RemoveAll(r.dir))
+	// With WebSocket, a node takes only a third as many connections.
+	spec := nodeSpec{count: harness.ClusterSize, settings: settings, smallJournals: true, webSocket: e.row.failover != nil}
+	return e.withNodes(ctx, spec, func(nodes harness.Nodes) error {
+		c.nodes = nodes
+		defer c.killApps()
+		return fn(c)
+	})
 }
 
 // clientKit builds the applications of the entrant's broker on first use.
@@ -59,7 +52,7 @@ func (e *entrant) clientKit(ctx context.Context) (kit *clientapp.Kit, err error)
 	if e.host.kit != nil {
 		return e.host.kit, nil
 	}
-	tree := e.r.cfg.ReleaseSource
+	tree := e.settings.BaseSource
 	if e.system.name != releaseName {
 		tree, err = harness.RepoRoot()
 		if err != nil {

@@ -39,7 +39,7 @@ func idleClientRow() *row {
 // when the leader falls silent.
 func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 	return e.withAppCluster(ctx, time.Second, func(c *appCluster) error {
-		clients, settleTime := cmp.Or(e.r.cfg.Versus.testClients, idleClients), idleSettleTime
+		clients, settleTime := cmp.Or(e.settings.IdleClients, idleClients), idleSettleTime
 		if clients != idleClients {
 			settleTime = 0
 		}
@@ -47,7 +47,7 @@ func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 		if err != nil {
 			return err
 		}
-		s.Values, err = c.measureCost(ctx, e.r.cfg.Duration)
+		s.Values, err = c.measureCost(ctx, e.length)
 		if err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (c *appCluster) startCrowds(
 
 // measureCost returns the CPU time of all nodes during a period, and their resident memory at its end.
 func (c *appCluster) measureCost(ctx context.Context, period time.Duration) (map[string]float64, error) {
-	pids := mortardCluster{&mortardServer{byID: c.nodes}}.Brokers()
+	pids := nodePIDs(c.nodes)
 	used, err := cpuDuring(pids, func() error { return sleepFor(ctx, period) })
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ const (
 )
 
 // appRows returns the rows whose clients run in other processes.
-func appRows() []string { return append(FailoverRows(), idleClientsRow) }
+func appRows() []string { return append(RowsIn(failoverSet), idleClientsRow) }
 
 func failoverTable(list []*group) benchreport.Table {
 	t := benchreport.Table{Title: "Longest wait from producer to consumer in ms, when the leader is lost",

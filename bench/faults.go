@@ -1,11 +1,8 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"syscall"
 	"time"
 )
@@ -50,22 +47,10 @@ func (f *fault) schedule(wanted time.Duration) (count int, turn time.Duration) {
 	return int(periods), periods * f.period
 }
 
-// FaultOutcome says what happened in a turn of one of FaultRows.
-type FaultOutcome struct {
-	// Count is the number of faults, and Seconds their total length. That of a stop or a kill ends at the exit.
-	Count   int
-	Seconds float64
-	// Confirmed counts the faults at whose end a write was waiting, or the process was paused or had exited.
-	Confirmed     int
-	LeaderChanged bool `json:",omitempty"`
-	// Baseline is the adjacent turn without faults. Its own outcome has only LeaderChanged.
-	Baseline *Sample `json:",omitempty"`
-}
-
 // injector applies a fault to one node, and records the outcome.
 type injector struct {
 	fault   *fault
-	host    *host
+	host    *Host
 	node    int
 	outcome *FaultOutcome
 }
@@ -124,11 +109,6 @@ func (in *injector) pauseProcess(ctx context.Context) (confirmed bool, err error
 	interrupted := sleepFor(ctx, in.fault.length)
 	confirmed = isPaused(pid)
 	return confirmed, errors.Join(interrupted, syscall.Kill(pid, syscall.SIGCONT))
-}
-
-func isPaused(pid int) bool {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	return err == nil && bytes.Contains(status, []byte("\nState:\tT"))
 }
 
 func sleepFor(ctx context.Context, d time.Duration) error {

@@ -1,18 +1,20 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
-	"slices"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
+
+// electionTimeout is how long a change of leader may take.
+const electionTimeout = time.Minute
 
 // faultCluster is three nodes of mortard or Kafka, numbered from 0.
 type faultCluster interface {
@@ -30,27 +32,22 @@ type faultCluster interface {
 // spare broker 1, because it is also the controller, which has machines of its own in production.
 var kafkaFaultReplicas = []int32{2, 3, 1}
 
-func (h *host) cluster() faultCluster {
+// cluster returns the nodes of a host for faults.
+func (h *Host) cluster() faultCluster {
 	if k, ok := h.jvm.(*jvmpeer.Kafka); ok {
 		return k
 	}
-	return mortardCluster{h.mortard}
-}
-
-// faultDiskMiB returns the size of a node's disk. It grows with the turns, of which it holds two, and their journal.
-func (v *VersusConfig) faultDiskMiB() int {
-	turnMiB := int(v.Duration.Seconds() * highStallRate / 1024)
-	return cmp.Or(v.testDiskMiB, 1024+4*turnMiB)
+	return mortardCluster{h.nodes}
 }
 
 // mountDisks puts the data directory of each node on a disk that can be stalled.
-func (h *host) mountDisks(ctx context.Context, key hostKey, mib int) error {
-	for node := range key.nodes {
+func (h *Host) mountDisks(ctx context.Context, mib int) error {
+	for node := range h.key.nodes {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		dir := nodeDataDir(h.dir, node)
-		if key.broker == kafkaSystem {
+		if h.runs(kafkaProgram) {
 			dir = jvmpeer.KafkaDataDir(h.dir, node)
 		}
 		disk, err := stalldisk.Mount(dir, mib)
@@ -62,30 +59,20 @@ func (h *host) mountDisks(ctx context.Context, key hostKey, mib int) error {
 	return nil
 }
 
-// nodeDataDir returns the data directory of a mortard node below a runner's directory.
-func nodeDataDir(dir string, node int) string {
-	return filepath.Join(dir, dataDirName, fmt.Sprint(node))
-}
-
 // mortardCluster implements faultCluster.
-type mortardCluster struct{ server *mortardServer }
+type mortardCluster struct{ nodes harness.Nodes }
 
-func (c mortardCluster) Brokers() (pids []int) {
-	for _, n := range c.server.byID {
-		pids = append(pids, n.Daemon().PID())
-	}
-	return pids
-}
+func (c mortardCluster) Brokers() []int { return nodePIDs(c.nodes) }
 
 func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
 	defer cancel()
 	err = await.Poll(ctx, "one node leads and the others follow", func() (err error) {
-		node, err = c.server.byID.Leader(ctx)
+		node, err = c.nodes.Leader(ctx)
 		if err != nil {
 			return err
 		}
-		for id, n := range c.server.byID {
+		for id, n := range c.nodes {
 			role := harness.Follows
 			if id == node {
 				role = leadsInEpoch(&epoch)
@@ -108,7 +95,7 @@ func leadsInEpoch(epoch *int) func(ok bool, state string) bool {
 }
 
 func (c mortardCluster) End(_ context.Context, node int, sig syscall.Signal) error {
-	d := c.server.byID[node].Daemon()
+	d := c.nodes[node].Daemon()
 	if sig == syscall.SIGTERM {
 		return d.Stop(harness.DefaultStopTimeout)
 	}
@@ -116,10 +103,7 @@ func (c mortardCluster) End(_ context.Context, node int, sig syscall.Signal) err
 	return d.Crashed()
 }
 
-func (c mortardCluster) Restart(node int) error {
-	n := c.server.byID[node]
-	position := slices.Index(c.server.nodes, n.Daemon())
-	err := n.Launch()
-	c.server.nodes[position] = n.Daemon()
-	return err
-}
+func (c mortardCluster) Restart(node int) error { return c.nodes[node].Launch() }
+
+// checkDiskStalls returns an error if this machine cannot stall a disk.
+var checkDiskStalls = sync.OnceValue(stalldisk.Supported)

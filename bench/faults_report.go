@@ -13,11 +13,9 @@ const (
 	faultNote = "The baseline is the p99 of adjacent turns without faults, and the ratio is the p99 divided by it.\n" +
 		"Stalls of 150 ms come every second, and those of 15 ms every 200 ms. The other rows have 500 messages/s.\n" +
 		"Longest is the longest wait of any message. A p99 needs 1,000 messages.\n"
-	// p99Messages leave 10 samples beyond the p99.
-	p99Messages = 1000
 )
 
-// faultLine is the delivery latency of one system in one of FaultRows, over all its turns.
+// faultLine is the delivery latency of one system in a fault row, over all its turns.
 type faultLine struct {
 	latencyLine
 	baseline latencyLine
@@ -25,7 +23,7 @@ type faultLine struct {
 	confirmed, leaderChanges, baselineLeaderChanges int
 }
 
-// splitFaults divides results into those of FaultRows, and the others.
+// splitFaults divides results into those of the fault rows, and the others.
 func splitFaults(list []*group) (faults, others []*group) {
 	for _, g := range list {
 		if g.samples[0].Fault != nil {
@@ -39,7 +37,7 @@ func splitFaults(list []*group) (faults, others []*group) {
 
 func faultLines(list []*group) (lines []faultLine) {
 	eachResult(list, func(r *row, g *group) {
-		l := faultLine{latencyLine: g.pooledLatency(wholeLatency)}
+		l := faultLine{latencyLine: pooledLatency(g, wholeLatency)}
 		l.row = r
 		var baselines group
 		for _, s := range g.samples {
@@ -52,7 +50,7 @@ func faultLines(list []*group) (lines []faultLine) {
 				l.baselineLeaderChanges++
 			}
 		}
-		l.baseline = baselines.pooledLatency(wholeLatency)
+		l.baseline = pooledLatency(&baselines, wholeLatency)
 		l.baseline.row, l.baseline.system = r, g.system
 		lines = append(lines, l)
 	})
@@ -69,7 +67,7 @@ func (l *faultLine) decisiveMicros() float64 {
 
 // losesTo reports whether the line is MortarMQ's, and one of some other systems did better in its row.
 func (l *faultLine) losesTo(all []faultLine, systems ...string) bool {
-	return systemNamed(l.system).broker == mortardName && slices.ContainsFunc(all, func(other faultLine) bool {
+	return systemNamed(l.system).broker.name == mortardName && slices.ContainsFunc(all, func(other faultLine) bool {
 		return other.row == l.row && slices.Contains(systems, other.system) && other.decisiveMicros() > 0 &&
 			l.decisiveMicros() > leastDifference*other.decisiveMicros()
 	})
@@ -108,7 +106,7 @@ func faultTable(lines []faultLine) benchreport.Table {
 	return t
 }
 
-// faultSections returns the section that FaultRows fill, if the run has any of them.
+// faultSections returns the section that the fault rows fill, if the run has any of them.
 func faultSections(env *Environment, list []*group) []pageSection {
 	lines := faultLines(list)
 	if len(lines) == 0 {
@@ -116,7 +114,7 @@ func faultSections(env *Environment, list []*group) []pageSection {
 	}
 	var short error
 	for _, l := range lines {
-		short = cmp.Or(short, requireExtent([]latencyLine{l.baseline}, l.row.fault.defaultRounds(), p99Messages))
+		short = cmp.Or(short, requireExtent([]latencyLine{l.baseline}, l.row.defaultRounds, p99Messages))
 	}
 	table := faultTable(lines)
 	text := table.Markdown() + "\nTimes are in ms. " + table.Note + "\n" + machineSection(env)

@@ -2,11 +2,9 @@ package bench
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
-	"github.com/mortarmq/mortarmq/bench/internal/stalldisk"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
@@ -31,7 +29,7 @@ func faultRows() (rows []*row) {
 		rows = append(rows, &row{name: "fault-" + name, title: title, fault: &f, trial: withAndWithoutFault,
 			job: load.Job{Kind: load.Deliver, Rate: float64(rate), Failover: true}, nodes: 3, partitions: 1,
 			systems:       []string{mortardName, franzSystem, kafkaFlushSystem, kafkaSystem},
-			defaultRounds: f.defaultRounds(), turnLength: faultTurn(rate), extra: true})
+			defaultRounds: f.defaultRounds(), turnLength: faultTurn(rate), sets: []string{faultsSet}, extra: true})
 	}
 	for _, rate := range []int{lowStallRate, highStallRate} {
 		for _, f := range []fault{
@@ -54,11 +52,6 @@ func faultRows() (rows []*row) {
 	return rows
 }
 
-// FaultRows returns those of VersusRows in which one of three nodes has a fault, except for HeadlineRows.
-func FaultRows() []string {
-	return rowNames(func(r *row) bool { return r.fault != nil && !r.headline })
-}
-
 // defaultRounds is 1 for a single fault, whose turns are long and whose result depends mostly on timeouts.
 func (f *fault) defaultRounds() int {
 	if f.repeats() {
@@ -67,5 +60,6 @@ func (f *fault) defaultRounds() int {
 	return 1
 }
 
-// checkDiskStalls returns an error if this machine cannot stall a disk.
-var checkDiskStalls = sync.OnceValue(stalldisk.Supported)
+// faultDiskMiB returns the size of a node's disk for turns of a length, or of their default length if that is 0. It
+// holds two turns and their journal.
+func faultDiskMiB(turn time.Duration) int { return 1024 + 4*int(turn.Seconds()*highStallRate/1024) }

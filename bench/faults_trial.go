@@ -15,7 +15,7 @@ import (
 // withAndWithoutFault measures a turn with the row's fault, and its baseline. Each has a new topic and new clients.
 // Their order changes with the round, and no topic is deleted between them.
 func withAndWithoutFault(ctx context.Context, e *entrant, s *Sample) error {
-	s.Unsteady = e.host.jvm != nil && e.host.restarted
+	s.Unsteady = e.host.isJava() && e.host.restarted
 	baseline := *s
 	baseline.Fault = &FaultOutcome{}
 	s.Fault = &FaultOutcome{Baseline: &baseline}
@@ -57,7 +57,7 @@ func (t *faultTrial) run(ctx context.Context, job load.Job) error {
 		t.sample.Overloaded = false // the queue grew because of the outage
 	}
 	// Kafka may write nothing during a stall if it does not flush, or lacks CPU time. The report says so.
-	mayBeIdle := t.fault.kind == diskStall && t.entrant.host.jvm != nil
+	mayBeIdle := t.fault.kind == diskStall && t.entrant.host.isJava()
 	if t.sample.Fault.Confirmed == 0 && !mayBeIdle {
 		return errors.New("the fault did not take effect: no write waited, or the process did not pause")
 	}
@@ -74,11 +74,11 @@ func (t *faultTrial) meter(ctx context.Context, topic load.Topic, count int, tim
 	if err != nil {
 		return err
 	}
-	in := &injector{fault: t.fault, host: h, node: leader, outcome: t.sample.Fault}
+	in := &injector{fault: t.fault, host: h.Host, node: leader, outcome: t.sample.Fault}
 	if t.fault != nil && t.fault.follower {
 		in.node = (leader + 1) % t.entrant.row.nodes
 	}
-	err = t.measureMachine(ctx, func() error {
+	err = t.watchMachine(ctx, func() error {
 		both, ctx := errgroup.WithContext(ctx)
 		both.Go(timed)
 		both.Go(func() error { return in.run(ctx, count) })
@@ -98,11 +98,11 @@ func (t *faultTrial) meter(ctx context.Context, topic load.Topic, count int, tim
 	return err
 }
 
-// measureMachine records the machine's pauses and CPU time while fn runs. It reads no broker, since one may exit.
-func (t *faultTrial) measureMachine(ctx context.Context, fn func() error) error {
+// watchMachine records the machine's pauses and CPU time while fn runs. It reads no broker, since one may exit.
+func (t *faultTrial) watchMachine(ctx context.Context, fn func() error) error {
 	runtime.GC() // the garbage of the setup
 	return withPauseProbe(ctx, t.sample, func() error {
-		return t.entrant.r.measure(&mortardServer{}, t.sample, t.progress.Load, fn)
+		return measureMachine(t.sample, t.progress.Load, fn)
 	})
 }
 

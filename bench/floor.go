@@ -2,40 +2,71 @@ package bench
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/bench/internal/child"
+	"github.com/mortarmq/mortarmq/bench/internal/floor"
 )
 
-// floorName names the minimal durable server of package floor, both as a system of the Versus workload and as the case
-// beside publish-sync.
-const floorName = "floor"
-
-// floorKind, followed by the path of a prepared file, makes RunEchoServer serve as the floor.
-const floorKind = "floor:"
+// floorRole is the role of the child that calls serveFloor.
+const floorRole = "floor"
 
 // startFloor starts the floor in a process of its own, so that its CPU time can be measured like a broker's.
-func startFloor(ctx context.Context, cfg *Config, path string) (*echoProcess, error) {
-	if err := prepareZeroed(path, cfg.limitFileBytes); err != nil {
-		return nil, err
+func (h *Host) startFloor(ctx context.Context, fileBytes int64) error {
+	path := filepath.Join(h.dir, "log")
+	if err := prepareZeroed(path, fileBytes); err != nil {
+		return err
 	}
-	return startEcho(ctx, floorKind+path)
-}
-
-func floorLatency(ctx context.Context, r *runner, s *Sample) error {
-	path := filepath.Join(r.dir, "limit")
-	defer os.Remove(path)
-	server, err := startFloor(ctx, r.cfg, path)
+	cmd, err := child.Command(ctx, floorRole, path)
 	if err != nil {
 		return err
 	}
-	defer server.stop()
-	job := load.Job{Kind: load.Single, Size: s.Size, Duration: r.cfg.Duration / 2}
-	res, err := load.NewFloor(server.addr).Run(ctx, job, new(atomic.Uint64))
-	if err == nil {
-		s.Latency = quantiles(res.Latency)
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
 	}
-	return err
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	h.process = &serverProcess{cmd}
+	if _, err := fmt.Fscanln(out, &h.addr); err != nil {
+		h.process.stop()
+		return fmt.Errorf("the floor did not start: %w", err)
+	}
+	return nil
+}
+
+// serveFloor prints its address, and serves until the process is killed. path is a prepared file.
+func serveFloor(path string) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	fmt.Println(listener.Addr())
+	return floor.Serve(listener, path)
+}
+
+// prepareZeroed writes a file whole, so that overwriting it allocates nothing.
+func prepareZeroed(path string, size int64) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o640)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // the sync below reports what matters
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+		return fmt.Errorf("fallocate %s: %w", path, err)
+	}
+	zeros := make([]byte, 1<<20)
+	for off := int64(0); off < size; off += int64(len(zeros)) {
+		if _, err := f.WriteAt(zeros, off); err != nil {
+			return err
+		}
+	}
+	return f.Sync()
 }

@@ -15,7 +15,7 @@ var headlineSystems = []string{franzSystem, kafkaFlushSystem, kafkaSystem}
 func headlineSteadyRow() *row {
 	return &row{name: "headline-steady", title: "Steady, 1 node, 1,000/s", job: load.Job{Kind: load.Deliver, Rate: 1000},
 		systems: headlineSystems, turnLength: 5 * time.Second, defaultRounds: headlineTurns,
-		extra: true, headline: true}
+		sets: []string{headlineSet}, extra: true}
 }
 
 func headlineStallRow() *row {
@@ -23,8 +23,5 @@ func headlineStallRow() *row {
 		fault: &fault{kind: diskStall, length: 150 * time.Millisecond, period: time.Second},
 		job:   load.Job{Kind: load.Deliver, Rate: lowStallRate, Failover: true}, nodes: 3, partitions: 1,
 		systems: headlineSystems, turnLength: faultTurn(lowStallRate), defaultRounds: headlineTurns,
-		extra: true, headline: true}
+		sets: []string{headlineSet}, extra: true}
 }
-
-// HeadlineRows returns those of VersusRows that compare latency with Kafka's in two short runs.
-func HeadlineRows() []string { return rowNames(func(r *row) bool { return r.headline }) }

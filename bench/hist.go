@@ -7,28 +7,9 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
-
-const (
-	histMax    = int64(60 * time.Second)
-	histDigits = 3
-)
-
-// base is the zero of the generator's clock: nanoseconds since then fit into a message and never jump.
-var base = time.Now()
-
-// now returns the generator's monotonic clock in nanoseconds.
-func now() int64 { return int64(time.Since(base)) }
-
-// newHist returns a histogram of nanoseconds up to a minute with three significant digits.
-func newHist() *hdrhistogram.Histogram { return hdrhistogram.New(1, histMax, histDigits) }
-
-// record adds a latency; what lies beyond a minute counts as a minute.
-func record(h *hdrhistogram.Histogram, ns int64) {
-	// The only error is a value out of range, which the clamp excludes.
-	_ = h.RecordValue(min(max(ns, 1), histMax))
-}
 
 // Quantiles summarises a histogram in microseconds.
 type Quantiles struct {
@@ -36,7 +17,7 @@ type Quantiles struct {
 	// Curve are points of the distribution for a chart: percentile and microseconds. It has only the percentiles with
 	// 10 samples beyond them.
 	Curve [][2]float64 `json:",omitempty"`
-	// Histogram is the whole distribution. Only the turns of the Versus workload keep it, so that they can be pooled.
+	// Histogram is the whole distribution. It lets turns be pooled.
 	Histogram *Histogram `json:",omitempty"`
 }
 
@@ -73,6 +54,7 @@ func (q *Quantiles) latency() benchreport.Latency {
 	return benchreport.Latency{Curve: q.Curve, Max: q.Max}
 }
 
+// quantiles returns nil if h is empty.
 func quantiles(h *hdrhistogram.Histogram) *Quantiles {
 	if h.TotalCount() == 0 {
 		return nil
@@ -106,7 +88,7 @@ func pool(turns []*Quantiles) (l benchreport.Latency, messages int64) {
 		}
 		return benchreport.Combine(curves), 0
 	}
-	all := newHist()
+	all := load.NewHistogram()
 	for _, q := range turns {
 		all.Merge(q.Histogram.decode())
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// inventoryEntry describes the rows or workloads that match one of its patterns, which spaces separate.
+// inventoryEntry describes the rows that match one of its patterns, which spaces separate.
 type inventoryEntry struct{ patterns, about string }
 
 func (e inventoryEntry) matches(name string) bool {
@@ -18,7 +18,7 @@ func (e inventoryEntry) matches(name string) bool {
 	})
 }
 
-// rowInventory describes VersusRows. A name belongs to the first entry that matches it.
+// rowInventory describes the rows. A name belongs to the first entry that matches it.
 var rowInventory = []inventoryEntry{
 	{"publish-100b publish-1k cluster-100b cluster-1k", "One producer at full speed, on one node or three."},
 	{"publish-100b-keyed partitions-32 partitions-256", "One producer at full speed, with keys."},
@@ -29,14 +29,14 @@ var rowInventory = []inventoryEntry{
 	{"remote-*", "One producer at full speed, or a cached backlog, over a TCP round trip of 10 ms. It needs root."},
 	{"cluster-1k-far", "cluster-1k with a proxy that adds at least 1 ms each way between nodes."},
 	{"delivery-* cluster-delivery-*", "A fixed rate, with a consumer group, on one node or three."},
-	{"tail-*", "The same in long turns, for the highest percentiles. ROWS=tail selects these."},
+	{"tail-*", "The same in long turns, for the highest percentiles."},
 	{"steady-deletion", "steady-4, while retention deletes 1 GiB of another topic."},
 	{"steady-expiring", "steady-1000 with a retention of 10 s, so that every partition starts and deletes segments."},
 	{"steady-*", "Two minutes of 1,000 messages/s over so many partitions, on one node or three."},
 	{tmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
 	{preadRow, "delivery-1000 without io_uring."},
 	{"trace-*", "delivery-100000 beside an independent writer, with a line for each turn."},
-	{"headline-*", "Latency beside Kafka's: on one node, and with a stalling disk as root. ROWS=headline selects both."},
+	{"headline-*", "Latency beside Kafka's: on one node, and with a stalling disk as root."},
 	{"backlog-100b backlog-1k", "A new consumer group reads a cached backlog. RocketMQ's is a quarter of the size."},
 	{"backlog-first-read backlog-beyond-memory", "The first read of a new backlog."},
 	{"transactions-100", "One Kafka producer commits 100 messages of 1 KiB at a time."},
@@ -48,6 +48,9 @@ var rowInventory = []inventoryEntry{
 	{"beside-slow-consumers", "A quiet topic, while 20 consumers read 48 MiB in 32 partitions, each at 400 kB/s."},
 	{"beside-waiting-consumers", "A quiet topic, while 2,000 consumers wait at the end of one partition."},
 	{"beside-deletion", "A quiet topic, while a topic of 3 GiB, four times --backlog-bytes, is deleted."},
+	{"jobs-flow", "Jobs per second through four workers of a work queue, with 32 publishes in flight."},
+	{"jobs-backlog", "Jobs per second, when the workers start after the last publish."},
+	{"jobs-start", "The time from when a publish is due until its job starts, at 200 a second."},
 	{"publish-5000 publishers-1000", "5,000 messages/s from one client or from 1,000, with and without TLS."},
 	{"publishers-1000-waiting", "Each of 1,000 clients sends after its last response."},
 	{"groups-50*", "100 or 500 messages/s, delivered to 50 groups."},
@@ -65,54 +68,20 @@ var rowInventory = []inventoryEntry{
 	{"fault-leader-device", "The leader's device stops for 10 s. It needs root."},
 	{"fault-*-pause", "One of three processes is paused for 3 s."},
 	{"fault-leader-stop fault-leader-kill", "The leader gets SIGTERM or SIGKILL."},
-	{"fault-*-lease-*", "Go and JavaScript applications lose their leader. ROWS=failover selects these. It needs Node.js."},
+	{"fault-*-lease-*", "Go and JavaScript applications lose their leader. It needs Node.js."},
 	{idleClientsRow, "What 10,000 idle consumers cost three nodes, and how soon they are back after a failover."},
 }
 
-// workloadInventory describes Workloads.
-var workloadInventory = []inventoryEntry{
-	{Versus, "The rows above. It is the default."},
-	{"raw", "No broker: flushed writes, disk reads, loopback echo, thread wake-ups and CPU pauses."},
-	{"publish producers", "256 publishes in flight from one producer, or from each of 16."},
-	{"partitions", "publish over 1 to 4,096 partitions. It needs 11 GB."},
-	{"publish-sync", "One publish at a time."},
-	{"stalls", "The slow publishes among a fresh broker's first 10,000."},
-	{"end-to-end*", "A producer at --rate or at full speed, and a consumer group that acknowledges everything."},
-	{"catchup", "A backlog from a warm and a cold page cache."},
-	{"restart", "The time until ready after a stop and after a kill."},
-	{"cluster", "Publishing on three nodes."},
-	{transferName, "The longest wait across transfers of leadership and leader kills."},
-	{"batch batch-cluster", "One Go producer with 4,096 messages in flight, on one node or three."},
-	{"text", "batch with Go source text and zstd."},
-	{"batch-end-to-end fan-out", "batch with one consumer group or eight."},
-	{"shards", "batch on four shards."},
-	{"backlog follower-backlog", "A cached backlog, sent by the leader or by a follower."},
-	{"quiet-topic", "The effect of backlog readers on another topic."},
-	{"find", "10 million keys, with and without an index."},
-	{"grants", "The cost of an auth file and a quota."},
-	{consoleName, "The cost of a scrape, a console and its live tail among 10,000 topics."},
-	{spreadName, "One Go producer on one broker, and on a topic spread over four."},
-	{workQueueName, "50 Go consumers drain one partition, with and without order per key."},
-	{Jobs, "Jobs per second, and the time from publish to start. ROWS=jobs also selects it."},
-	{kafkaWorkload, "Publishes and a backlog through franz-go and through the Go client."},
-	{"transactions", "256 goroutines prepare and commit through one Go producer."},
-	{"delays compaction", "Memory or disk use, and the effect on another topic."},
-	{"absence", "Publish latency while a follower catches up on 10 GiB. It needs 48 GB."},
-	{"mixed", "A fast, a slow and a failing consumer group through two leader kills, for an hour."},
-}
-
-// WriteInventory prints what can be measured: the rows, the systems and the workloads.
+// WriteInventory prints what can be measured: the rows, their sets and the systems.
 func WriteInventory(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString("Rows, for ROWS= or --rows\n")
 	describe(&b, rowInventory, VersusRows())
-	b.WriteString("\nROWS=deployed selects\n" + nameLines(DeployedRows()))
-	b.WriteString("\nROWS=steady selects\n" + nameLines(SteadyRows()))
-	b.WriteString("\nROWS=links selects the rows that start with links-.\n")
-	b.WriteString("\nROWS=faults selects the rows that start with fault-. A * in a name matches any text.\n")
+	b.WriteString("\nA * in a name matches any text.\n")
+	for _, set := range SetNames() {
+		b.WriteString("\nROWS=" + set + " selects\n" + nameLines(RowsIn(set)))
+	}
 	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))
-	b.WriteString("\nWorkloads, for --workloads\n")
-	describe(&b, workloadInventory, Workloads)
 	_, err := io.WriteString(w, b.String())
 	return err
 }

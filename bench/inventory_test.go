@@ -7,20 +7,32 @@ import (
 )
 
 func TestInventory_DescribesExactlyWhatExists(t *testing.T) {
-	check := func(entries []inventoryEntry, names []string) {
-		for _, name := range names {
-			if !slices.ContainsFunc(entries, func(e inventoryEntry) bool { return e.matches(name) }) {
-				t.Errorf("%s has no description", name)
-			}
+	names := VersusRows()
+	for _, name := range names {
+		if !slices.ContainsFunc(rowInventory, func(e inventoryEntry) bool { return e.matches(name) }) {
+			t.Errorf("%s has no description", name)
 		}
-		for _, e := range entries {
-			for pattern := range strings.FieldsSeq(e.patterns) {
-				if !slices.ContainsFunc(names, inventoryEntry{patterns: pattern}.matches) {
-					t.Errorf("%s matches nothing", pattern)
-				}
+	}
+	for _, e := range rowInventory {
+		for pattern := range strings.FieldsSeq(e.patterns) {
+			if !slices.ContainsFunc(names, inventoryEntry{patterns: pattern}.matches) {
+				t.Errorf("%s matches nothing", pattern)
 			}
 		}
 	}
-	check(rowInventory, VersusRows())
-	check(workloadInventory, Workloads)
+}
+
+func TestRows_HaveDistinctNamesAndKnownSystems(t *testing.T) {
+	taken := SetNames()
+	for _, r := range versusRows() {
+		if slices.Contains(taken, r.name) {
+			t.Errorf("%s also names another row or a set", r.name)
+		}
+		taken = append(taken, r.name)
+		for _, name := range r.systems {
+			if !slices.Contains(VersusSystems(), name) {
+				t.Errorf("%s has the unknown system %s", r.name, name)
+			}
+		}
+	}
 }

@@ -4,39 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/testkit/shapedlink"
 )
 
-// linkKind says what connects the nodes in one of LinkRows. It ends the row's name.
-type linkKind string
+// linkShards is the number of shards that these rows compare with one.
+const linkShards = 4
 
-const (
-	limitEach  linkKind = "each"
-	limitTotal linkKind = "total"
-	loopback   linkKind = "loopback"
-)
-
-const (
-	// linkBytesPerSecond is so low that two CPUs can serve linkShards times as much on three nodes.
-	linkBytesPerSecond = 10e6
-	// linkShards is the number of shards that LinkRows compare with one.
-	linkShards = 4
-)
-
-// isShaped reports whether the links have a delay and a limit.
-func (k linkKind) isShaped() bool { return k == limitEach || k == limitTotal }
-
-func (k linkKind) shape() shapedlink.Shape {
-	return shapedlink.Shape{Delay: farRoundTrip / 2, BytesPerSecond: linkBytesPerSecond, PerConnection: k == limitEach}
-}
-
-func (k linkKind) title() string {
+func linkTitle(k linkKind) string {
 	switch k {
 	case limitEach:
 		return "limit per connection"
@@ -47,8 +25,8 @@ func (k linkKind) title() string {
 	}
 }
 
-// defaultRounds is higher on loopback, where the machine's varying speed sets the figures.
-func (k linkKind) defaultRounds() int {
+// linkRounds is higher on loopback, where the machine's varying speed sets the figures.
+func linkRounds(k linkKind) int {
 	if k.isShaped() {
 		return leastPairs
 	}
@@ -59,13 +37,13 @@ func (k linkKind) defaultRounds() int {
 func linkRows() (rows []*row) {
 	add := func(kind linkKind, r row) {
 		r.name = fmt.Sprintf("links-%s-%s", r.name, kind)
-		r.title += ", " + kind.title()
+		r.title += ", " + linkTitle(kind)
 		r.systems = []string{shardsPrefix + "1", releaseShardsPrefix + "1", shardsPrefix + "4"}
 		if !kind.isShaped() { // over slow links, the turns of a base with one connection for four shards take too long
 			r.systems = append(r.systems, releaseShardsPrefix+"4")
 		}
-		r.links, r.nodes, r.extra = kind, 3, true
-		r.defaultRounds = kind.defaultRounds()
+		r.links, r.nodes, r.sets, r.extra = kind, 3, []string{linksSet}, true
+		r.defaultRounds = linkRounds(kind)
 		rows = append(rows, &r)
 	}
 	fullSpeed := row{name: "rate", title: "1 KiB", job: load.Job{Kind: load.Publish}, partitions: linkShards,
@@ -81,27 +59,18 @@ func linkRows() (rows []*row) {
 	return rows
 }
 
-// LinkRows returns those of VersusRows that compare four shards with one on three nodes, over several kinds of links.
-func LinkRows() []string { return rowNames(func(r *row) bool { return r.links != "" }) }
-
-// withSmallJournals returns a broker's settings in LinkRows, where 30 journals exist at once, possibly on tmpfs.
-func withSmallJournals(settings map[string]any) map[string]any {
-	all := map[string]any{"journal_file_bytes": 16 << 20, "journal_max_files": 8}
-	maps.Copy(all, settings)
-	return all
-}
-
 // besideBusyShard runs the row's job while four producers fill a topic of one partition. They start before the job's
 // lead-in, because a shard limits bulk only once it has seen a quiet topic beside it, and a slow link takes long to
 // send what was accepted until then.
 func besideBusyShard(ctx context.Context, e *entrant, s *Sample) error {
-	addr, busy := e.host.mortard.addr, neighbors{producers: 4}
+	const producers = 4
+	addr := e.host.addr
 	return e.withJob(ctx, func(quiet load.Job) error {
 		return e.withJob(ctx, func(bulk load.Job) error {
 			if err := checkShardsDiffer(ctx, addr, quiet.Topic, bulk.Topic); err != nil {
 				return err
 			}
-			clients, err := openBulk(ctx, slices.Repeat([]bulkSpec{{Addr: addr, Topic: bulk.Topic}}, busy.producers))
+			clients, err := openBulk(ctx, slices.Repeat([]bulkSpec{{Addr: addr, Topic: bulk.Topic}}, producers))
 			if err != nil {
 				return err
 			}
@@ -109,7 +78,7 @@ func besideBusyShard(ctx context.Context, e *entrant, s *Sample) error {
 			if err := saturate(clients, 0); err != nil {
 				return err
 			}
-			quiet.Meter = func(timed func() error) error { return busy.meterBulk(clients, s, timed) }
+			quiet.Meter = func(timed func() error) error { return meterBulk(clients, s, timed) }
 			err = e.measureTimedPart(ctx, s, quiet)
 			s.CPUSecondsPerMillion = 0 // most of it belongs to the bulk topic
 			return err

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// The comparisons of LinkRows.
+// The comparisons of the link rows.
 var (
 	againstOneShard = comparison{"Four shards against one, on three nodes", "4 shards", "1 shard",
 		map[string]string{shardsPrefix + "4": shardsPrefix + "1"}}
@@ -15,13 +15,13 @@ var (
 		map[string]string{shardsPrefix + "1": releaseShardsPrefix + "1", shardsPrefix + "4": releaseShardsPrefix + "4"}}
 )
 
-// linkTables returns the comparisons of those results that belong to LinkRows.
+// linkTables returns the comparisons of those results that belong to the link rows.
 func linkTables(list []*group) []benchreport.Table {
-	links, _ := splitRows(list, LinkRows())
+	links, _ := splitRows(list, RowsIn(linksSet))
 	return []benchreport.Table{againstOneShard.table(links), shardsAgainstBase.table(links)}
 }
 
-// linkSections returns the section that LinkRows fill, if the run has any of them.
+// linkSections returns the section that the link rows fill, if the run has any of them.
 func linkSections(env *Environment, links []*group) []pageSection {
 	if len(links) == 0 {
 		return nil
@@ -38,7 +38,7 @@ func linkSections(env *Environment, links []*group) []pageSection {
 // requireLinkTurns returns an error if a system has too few turns in a row, or turns that are too short for a p99.
 func requireLinkTurns(r *row, g *group) error {
 	lacksP99 := r.measuresLatency() && g.samples[0].Messages < p99Messages
-	if len(g.samples) < r.links.defaultRounds() || lacksP99 {
+	if len(g.samples) < r.defaultRounds || lacksP99 {
 		return fmt.Errorf("%s has too few or too short turns in the row %s: "+
 			"repeat the run without --quick, --rounds and --duration", g.system, r.name)
 	}

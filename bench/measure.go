@@ -4,33 +4,12 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
-
-// CPUSplit says where the machine's CPU time went during a measurement, in seconds.
-type CPUSplit struct {
-	BrokerUser, BrokerSystem       float64
-	GeneratorUser, GeneratorSystem float64
-	// Other is what no process of ours was charged with: the kernel's own threads, interrupts, other programs.
-	Other float64
-	// Idle is what nobody used, waiting for the disk included. Stolen is what the host gave to others (proc(5), steal).
-	Idle, Stolen float64
-}
-
-func (c *CPUSplit) idlePercent() float64 { return 100 * c.Idle / c.sum() }
-
-func (c *CPUSplit) stolenPercent() float64 { return 100 * c.Stolen / c.sum() }
-
-func (c *CPUSplit) sum() float64 {
-	return max(c.BrokerUser+c.BrokerSystem+c.GeneratorUser+c.GeneratorSystem+c.Other+c.Idle+c.Stolen, 1e-9)
-}
 
 // counted are the broker's own counters that are reported per message, by the name in the report.
 var counted = []struct{ name, metric string }{
@@ -50,6 +29,7 @@ var counted = []struct{ name, metric string }{
 	{collectionsName, "go_gc_duration_seconds_count"},
 }
 
+// Keys of Sample.PerMessage.
 const (
 	roundsName        = "rounds"
 	allocationsName   = "allocations"
@@ -68,7 +48,6 @@ const (
 
 // reading is everything that is read before and after a measurement.
 type reading struct {
-	at       int64
 	broker   harness.Usage
 	self     harness.Usage
 	busy     float64 // seconds of all processors that somebody used
@@ -78,16 +57,10 @@ type reading struct {
 	shards   int                // of each broker
 }
 
-// meter is what a measurement needs of a broker; see server.
-type meter interface {
-	usage() (harness.Usage, error)
-	daemons() []*harness.Daemon
-}
-
-func takeReading(srv meter) (*reading, error) {
-	c := &reading{at: now(), counters: map[string]float64{}}
+func (h *Host) takeReading() (*reading, error) {
+	c := &reading{counters: map[string]float64{}}
 	var err error
-	c.broker, err = srv.usage()
+	c.broker, err = h.usage()
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +72,7 @@ func takeReading(srv meter) (*reading, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, d := range srv.daemons() {
+	for _, d := range h.daemons() {
 		if err := c.addCounters(d); err != nil {
 			return nil, err
 		}
@@ -152,60 +125,8 @@ func sumMetrics(text []byte) map[string]float64 {
 	return sums
 }
 
-// switches adds up the context switches of a process's threads.
-func switches(pid int) (voluntary, involuntary uint64, err error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
-	if err != nil {
-		return 0, 0, err
-	}
-	for _, f := range files {
-		text, err := os.ReadFile(f)
-		if err != nil {
-			continue // the thread has ended
-		}
-		for line := range bytes.Lines(text) {
-			for name, sum := range map[string]*uint64{"voluntary_ctxt_switches:": &voluntary, "nonvoluntary_ctxt_switches:": &involuntary} {
-				if v, ok := bytes.CutPrefix(line, []byte(name)); ok {
-					n, _ := strconv.ParseUint(string(bytes.TrimSpace(v)), 10, 64) // the kernel writes numbers
-					*sum += n
-				}
-			}
-		}
-	}
-	return voluntary, involuntary, nil
-}
-
-// machineTimes reads the first line of /proc/stat (proc(5)): user, nice, system, idle, iowait, irq, softirq, steal in
-// ticks of 10 ms.
-func machineTimes() (busy, idle, stolen float64, err error) {
-	text, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	line, _, _ := bytes.Cut(text, []byte("\n"))
-	f := strings.Fields(string(line))
-	if len(f) < 9 || f[0] != "cpu" {
-		return 0, 0, 0, fmt.Errorf("unexpected format of /proc/stat: %q", line)
-	}
-	for i, text := range f[1:9] {
-		v, err := strconv.ParseFloat(text, 64)
-		if err != nil {
-			return 0, 0, 0, fmt.Errorf("unexpected format of /proc/stat: %q", line)
-		}
-		switch i {
-		case 3, 4:
-			idle += v / 100
-		case 7:
-			stolen += v / 100
-		default:
-			busy += v / 100
-		}
-	}
-	return busy, idle, stolen, nil
-}
-
 // between fills in what happened between two readings.
-func (s *Sample) between(a, b *reading) {
+func between(s *Sample, a, b *reading) {
 	sec := func(x, y time.Duration) float64 { return max(0, (y - x).Seconds()) }
 	c := &CPUSplit{
 		BrokerUser: sec(a.broker.User, b.broker.User), BrokerSystem: sec(a.broker.System, b.broker.System),
@@ -227,95 +148,29 @@ func (s *Sample) between(a, b *reading) {
 	}
 }
 
-// measure runs load, counts what completed meanwhile and takes profiles where asked.
-func (r *runner) measure(srv meter, s *Sample, completed func() uint64, load func() error) error {
-	before, err := takeReading(srv)
+// measure runs fn, and records what it completed and what that cost.
+func (h *Host) measure(s *Sample, completed func() uint64, fn func() error) error {
+	before, err := h.takeReading()
 	if err != nil {
 		return err
 	}
-	s.cpuAtStart = before.broker.CPU()
-	var prof *profiler
-	if r.cfg.Profile && len(srv.daemons()) > 0 {
-		prof = startProfiles(srv.daemons()[0], filepath.Join(r.cfg.Out, s.fileName()), r.cfg.Duration)
-	}
-	had, began := completed(), now()
-	curve := startCurve(completed)
-	err = load()
-	elapsed := float64(now()-began) / 1e9
-	s.PerSecond = curve.stop()
-	if err != nil {
-		prof.abandon()
+	had, began := completed(), time.Now()
+	if err := fn(); err != nil {
 		return err
 	}
-	after, err := takeReading(srv)
+	elapsed := time.Since(began).Seconds()
+	after, err := h.takeReading()
 	if err != nil {
-		prof.abandon()
 		return err
 	}
 	s.Messages, s.Seconds = completed()-had, elapsed
 	s.MsgsPerSec = float64(s.Messages) / elapsed
 	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
-	s.between(before, after)
-	if prof == nil {
-		return nil
-	}
-	list, err := prof.stop()
-	r.profiles = append(r.profiles, list)
-	return err
+	between(s, before, after)
+	return nil
 }
 
-// curve samples a counter in the background.
-type curve struct {
-	quit, done chan struct{}
-	points     []float64
-}
-
-func startCurve(count func() uint64) *curve {
-	c := &curve{quit: make(chan struct{}), done: make(chan struct{})}
-	go func() {
-		defer close(c.done)
-		t := time.NewTicker(sampleEvery)
-		defer t.Stop()
-		last, at := count(), now()
-		for {
-			select {
-			case <-c.quit:
-				return
-			case <-t.C:
-			}
-			n, t := count(), now()
-			c.points = append(c.points, float64(n-last)/(float64(t-at)/1e9))
-			last, at = n, t
-		}
-	}()
-	return c
-}
-
-func (c *curve) stop() []float64 {
-	close(c.quit)
-	<-c.done
-	return c.points
-}
-
-// preciseTimers sets the timer slack of every thread of this process to 1 ns (proc(5), timerslack_ns): an idle Go
-// processor otherwise wakes up to 50 us late, which would be counted as the broker's latency. Threads that are started
-// later inherit it.
-func preciseTimers() {
-	tasks, err := os.ReadDir("/proc/self/task")
-	if err != nil {
-		return
-	}
-	for _, t := range tasks {
-		// Where it is not permitted the figures are a little higher for echo and broker alike.
-		_ = os.WriteFile("/proc/"+t.Name()+"/timerslack_ns", []byte("1"), 0)
-	}
-}
-
-// freeBytes returns the free space of dir's file system.
-func freeBytes(dir string) (int64, error) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, err
-	}
-	return int64(st.Bavail) * st.Bsize, nil
+// measureMachine is Host.measure without a broker.
+func measureMachine(s *Sample, completed func() uint64, fn func() error) error {
+	return new(Host).measure(s, completed, fn)
 }

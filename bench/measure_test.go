@@ -1,21 +1,10 @@
 package bench
 
 import (
-	"bytes"
-	"context"
-	"errors"
-	"net/http"
-	"net/http/httptest"
-	"os"
-	"runtime/pprof"
-	"slices"
-	"strings"
+	"fmt"
 	"testing"
 	"time"
 
-	"github.com/google/pprof/profile"
-
-	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -26,12 +15,12 @@ func TestSumMetrics_AddsUpOverLabels(t *testing.T) {
 	}
 }
 
-func TestSample_BetweenGivesCPUSplitAndCountersPerMessage(t *testing.T) {
+func TestBetween_GivesCPUSplitAndCountersPerMessage(t *testing.T) {
 	a := &reading{broker: harness.Usage{User: time.Second}, busy: 10, idle: 5, stolen: 1, counters: map[string]float64{"rounds": 100}}
 	b := &reading{broker: harness.Usage{User: 3 * time.Second, System: time.Second, PeakRSS: 7}, self: harness.Usage{User: 2 * time.Second}, busy: 16, idle: 6, stolen: 1.5,
 		counters: map[string]float64{"rounds": 300}}
 	s := Sample{Messages: 1000}
-	s.between(a, b)
+	between(&s, a, b)
 	if want := (CPUSplit{BrokerUser: 2, BrokerSystem: 1, GeneratorUser: 2, Other: 1, Idle: 1, Stolen: 0.5}); *s.CPU != want {
 		t.Errorf("the split is %+v, want %+v", *s.CPU, want)
 	}
@@ -40,131 +29,17 @@ func TestSample_BetweenGivesCPUSplitAndCountersPerMessage(t *testing.T) {
 	}
 }
 
-func TestReadings_OfThisMachineAreUnderstood(t *testing.T) {
-	busy, idle, stolen, err := machineTimes()
-	if err != nil || busy <= 0 || idle < 0 || stolen < 0 {
-		t.Errorf("busy %v, idle %v, stolen %v, %v", busy, idle, stolen, err)
+func TestTrace_CountsOnlyTheFlushesOfTheTurn(t *testing.T) {
+	reading := func(short, medium, all, seconds int) histogramReading {
+		const text = `%[1]s_bucket{shard="0",le="0.1"} %[2]d
+%[1]s_bucket{shard="0",le="2"} %[3]d
+%[1]s_bucket{shard="0",le="+Inf"} %[4]d
+%[1]s_count{shard="0"} %[4]d
+%[1]s_sum{shard="0"} %[5]d
+`
+		return parseHistogram(fmt.Appendf(nil, text, flushMetric, short, medium, all, seconds), flushMetric)
 	}
-	if _, _, err := switches(os.Getpid()); err != nil {
-		t.Error(err)
-	}
-	if free, err := freeBytes(t.TempDir()); err != nil || free <= 0 {
-		t.Errorf("%d bytes free, %v", free, err)
-	}
-}
-
-func TestReadStacks_FoldsStacks(t *testing.T) {
-	p := &profile.Profile{SampleType: []*profile.ValueType{{Type: "samples"}, {Type: "cpu"}}}
-	at := func(names ...string) *profile.Location {
-		loc := &profile.Location{ID: uint64(len(p.Location) + 1)}
-		for _, name := range names {
-			f := &profile.Function{ID: uint64(len(p.Function) + 1), Name: name}
-			p.Function, loc.Line = append(p.Function, f), append(loc.Line, profile.Line{Function: f})
-		}
-		p.Location = append(p.Location, loc)
-		return loc
-	}
-	const loop = "engine.(*shard).loop"
-	p.Sample = []*profile.Sample{
-		{Value: []int64{1, 30e6}, Location: []*profile.Location{at("runtime.futex"), at("runtime.futexwakeup"), at(loop)}},
-		{Value: []int64{1, 1e9}, Location: []*profile.Location{at("protocol.Decode", loop)}}, // inlined
-		{Value: []int64{1, 500e3}, Location: []*profile.Location{at(), at(loop)}},            // no symbol
-		{Value: []int64{1, 7}},
-	}
-	var data bytes.Buffer
-	if err := p.Write(&data); err != nil {
-		t.Fatal(err)
-	}
-	stacks, err := readStacks(data.Bytes(), "cpu")
-	if err != nil || len(stacks) != 3 {
-		t.Fatalf("%+v, %v", stacks, err)
-	}
-	if s := stacks[0]; s.value != 30e6 || !slices.Equal(s.frames, []string{"engine.(*shard).loop", "runtime.futexwakeup", "runtime.futex"}) {
-		t.Errorf("got %+v", s)
-	}
-	if s := stacks[1]; s.value != 1e9 || s.frames[1] != "protocol.Decode" {
-		t.Errorf("got %+v", s)
-	}
-	var b bytes.Buffer
-	writeTop(&b, "cpu", stacks)
-	for _, want := range []string{"### cpu: 1.031s", "| protocol.Decode | 97.0 % | engine.(*shard).loop | 100.0 % |"} {
-		if !strings.Contains(b.String(), want) {
-			t.Errorf("%q is missing in\n%s", want, b.String())
-		}
-	}
-	if _, err := readStacks([]byte("what is this"), "cpu"); err == nil {
-		t.Error("nonsense was accepted")
-	}
-}
-
-func TestReadStacks_ReadsTheRuntimesProfiles(t *testing.T) {
-	for _, kind := range []string{"allocs", "heap", "block", "mutex"} {
-		var data bytes.Buffer
-		if err := pprof.Lookup(kind).WriteTo(&data, 0); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := readStacks(data.Bytes(), sampleTypes[kind]); err != nil {
-			t.Errorf("%s: %v", kind, err)
-		}
-	}
-}
-
-// TestProfiler_TakesEveryKindAndKnowsWhatCameTooLate holds the CPU profile back until the load has ended.
-func TestProfiler_TakesEveryKindAndKnowsWhatCameTooLate(t *testing.T) {
-	for _, short := range []bool{false, true} {
-		hold, holding, served := make(chan struct{}), make(chan struct{}), make(chan struct{})
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/debug/pprof/profile" {
-				close(holding)
-				<-hold
-			}
-			_, _ = w.Write([]byte("profile"))
-			if r.URL.Path == "/metrics" { // the last one
-				close(served)
-			}
-		}))
-		p := startProfiles(&harness.Daemon{AdminAddr: srv.Listener.Addr().String()}, t.TempDir()+"/case", time.Second)
-		<-holding
-		stopped := make(chan struct{})
-		var list profiles
-		var err error
-		if short {
-			go func() {
-				list, err = p.stop()
-				close(stopped)
-			}()
-			await.True(t, "the load has ended", p.loadEnded)
-			close(hold)
-		} else {
-			close(hold)
-			<-served
-			list, err = p.stop()
-			close(stopped)
-		}
-		<-stopped
-		srv.Close()
-		slices.Sort(list.kinds)
-		slices.Sort(list.missed)
-		kinds, missed := []string{"allocs", "block", "cpu", "goroutine", "heap", "metrics", "mutex", "trace"}, []string(nil)
-		if short {
-			kinds, missed = []string{"allocs", "cpu", "goroutine", "heap", "metrics"}, []string{"block", "mutex", "trace"}
-		}
-		if err != nil || !slices.Equal(list.kinds, kinds) || !slices.Equal(list.missed, missed) {
-			t.Errorf("short load %v: took %v, missed %v, %v", short, list.kinds, list.missed, err)
-		}
-		for _, k := range list.kinds {
-			if text, err := os.ReadFile(list.path(k)); err != nil || string(text) != "profile" {
-				t.Errorf("%s: %q, %v", k, text, err)
-			}
-		}
-	}
-}
-
-func TestTeam_TheFirstErrorCancelsTheOthers(t *testing.T) {
-	team, ctx := newTeam(t.Context())
-	team.start(func() error { <-ctx.Done(); return context.Canceled })
-	team.start(func() error { return os.ErrNotExist })
-	if err := team.wait(); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
+	if mean, above := reading(8, 9, 10, 6).since(reading(5, 5, 6, 5)); mean != 0.25 || above != 0.1 {
+		t.Errorf("got a mean of %v s and the longest above %v s", mean, above)
 	}
 }

@@ -27,7 +27,7 @@ var quietJob = load.Job{Kind: load.Deliver, Rate: 500}
 
 // quietFigures returns the p50 and p99 of quietJob's deliveries, followed by the figures of the other work.
 func quietFigures(others ...figure) []figure {
-	return append(percentileFigures(func(s *Sample) *Quantiles { return s.Latency })[:2], others...)
+	return append(percentileFigures()[:2], others...)
 }
 
 // neighbors are the clients that saturate the broker through another topic, the bulk topic.
@@ -45,7 +45,7 @@ func neighborRows() (rows []*row) {
 		r.systems = append(r.systems, kafkaSystem)
 		rows = append(rows, r)
 	}
-	return append(rows, &row{name: deletionRow, title: "Beside a deletion", job: quietJob, trial: besideDeletion,
+	return append(rows, &row{name: "beside-deletion", title: "Beside a deletion", job: quietJob, trial: besideDeletion,
 		systems: []string{mortardName}, turnLength: deletionTurn, extra: true,
 		figures: quietFigures(figure{"removal, s", value(removalKey), lower})})
 }
@@ -99,23 +99,26 @@ func (n neighbors) specs(e *entrant, topic load.Topic) []bulkSpec {
 // trial runs the row's job beside the neighbors.
 func (n neighbors) trial(ctx context.Context, e *entrant, s *Sample) error {
 	return e.withJob(ctx, func(quiet load.Job) error {
-		return e.withJob(ctx, func(bulk load.Job) error {
-			quiet.Meter = func(timed func() error) error {
-				clients, err := openBulk(ctx, n.specs(e, bulk.Topic))
-				if err != nil {
-					return err
-				}
-				defer clients.stop()
-				if err := saturate(clients, bulk.LeadIn); err != nil {
-					return err
-				}
-				return n.meterBulk(clients, s, timed)
-			}
-			err := e.measureTimedPart(ctx, s, quiet)
-			s.CPUSecondsPerMillion = 0 // most of it belongs to the bulk topic
-			return err
-		})
+		return e.withJob(ctx, func(bulk load.Job) error { return e.measureBeside(ctx, s, quiet, n.specs(e, bulk.Topic)) })
 	})
+}
+
+// measureBeside measures a job whose timed part runs beside bulk clients.
+func (e *entrant) measureBeside(ctx context.Context, s *Sample, quiet load.Job, specs []bulkSpec) error {
+	quiet.Meter = func(timed func() error) error {
+		clients, err := openBulk(ctx, specs)
+		if err != nil {
+			return err
+		}
+		defer clients.stop()
+		if err := saturate(clients, quiet.LeadIn); err != nil {
+			return err
+		}
+		return meterBulk(clients, s, timed)
+	}
+	err := e.measureTimedPart(ctx, s, quiet)
+	s.CPUSecondsPerMillion = 0 // most of it belongs to the bulk topic
+	return err
 }
 
 // saturate starts the clients, and returns when each has been completing messages for leadIn.
@@ -137,7 +140,7 @@ func saturate(clients bulkClients, leadIn time.Duration) error {
 }
 
 // meterBulk records the clients' rates while fn runs.
-func (n neighbors) meterBulk(clients bulkClients, s *Sample, fn func() error) error {
+func meterBulk(clients bulkClients, s *Sample, fn func() error) error {
 	before, err := clients.completed()
 	if err != nil {
 		return err
@@ -149,9 +152,9 @@ func (n neighbors) meterBulk(clients bulkClients, s *Sample, fn func() error) er
 		return err
 	}
 	seconds := time.Since(began).Seconds()
-	for i := range clients {
+	for i, p := range clients {
 		key := bulkWriteKey
-		if i >= n.producers {
+		if p.consumes {
 			key = bulkReadKey
 		}
 		s.Values[key] += float64(after[i]-before[i]) * kib / 1e6 / seconds

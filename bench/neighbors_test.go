@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -11,12 +10,12 @@ import (
 
 func TestSoakNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefVersus(t, "neighbors-4-consumer")
-	cfg.Release, cfg.Versus.WarmupLimit = "", 0
+	cfg := briefConfig(t, "neighbors-4-consumer")
+	cfg.Base, cfg.WarmupLimit = "", 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	st.trial = neighbors{producers: 1, consumer: true}.trial
 	before := children()
-	a.runRow(t.Context(), st, false)
+	a.runRow(t.Context(), st)
 	if left := children() - before - len(a.hosts); len(a.samples) != 2 || left > 0 {
 		t.Fatalf("got %d samples and %v, and %d clients still run", len(a.samples), a.errs, left)
 	}
@@ -31,34 +30,24 @@ func TestSoakNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
 
 func TestSoakDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefVersus(t, deletionRow)
-	cfg.Release, cfg.Versus.WarmupLimit = "", 0
-	if s := checkVersus(t, cfg)[0]; s.Values[removalKey] <= 0 {
+	cfg := briefConfig(t, "beside-deletion")
+	cfg.Base, cfg.WarmupLimit = "", 0
+	if s := checkRun(t, cfg)[0]; s.Values[removalKey] <= 0 {
 		t.Errorf("no time of removal: %s", s.brief())
 	}
 }
 
 func TestSoakFarCluster_CommitsTakeTheRoundTrip(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefVersus(t, farClusterRow)
-	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName}, 0
+	cfg := briefConfig(t, "cluster-1k-far")
+	cfg.Systems, cfg.WarmupLimit = []string{mortardName}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	st.job.Kind, st.peerRoundTrip = load.Single, 20*time.Millisecond
-	a.runRow(t.Context(), st, false)
+	a.runRow(t.Context(), st)
 	if len(a.samples) != 1 {
 		t.Fatal(a.errs)
 	}
 	if got := p50(&a.samples[0]); got < float64(st.peerRoundTrip.Microseconds()) {
 		t.Errorf("a publish took %.0f µs", got)
-	}
-}
-
-func TestSteps_AlwaysHaveNeighborsAndClusterLatencyByDefault(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Workloads = []string{Versus}
-	for _, name := range []string{neighborsRow, clusterDeliveryRow} {
-		if !slices.ContainsFunc(cfg.steps(), func(st step) bool { return st.name == name && !st.rising }) {
-			t.Errorf("%s is missing, or is left out after a rate that saturates the broker", name)
-		}
 	}
 }

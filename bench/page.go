@@ -76,12 +76,12 @@ func writeSections(path string, sections []pageSection) error {
 
 // pageSections returns the sections for which a run has results.
 func pageSections(env *Environment, list []*group) []pageSection {
-	headlines, list := splitRows(list, HeadlineRows())
+	headlines, list := splitRows(list, RowsIn(headlineSet))
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
-	links, list := splitRows(list, LinkRows())
+	links, list := splitRows(list, RowsIn(linksSet))
 	steady, list := splitRows(list, allSteadyRows())
-	tail, others := splitRows(list, TailRows())
+	tail, others := splitRows(list, RowsIn(tailSet))
 	return slices.Concat(tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
 		linkSections(env, links), headlineSections(env, headlines), steadySections(steadyLines(steady), env),
 		shortRunSections(env, others))
@@ -109,10 +109,6 @@ func shortRunSections(env *Environment, list []*group) (sections []pageSection) 
 		add("floor", ratiosOnly(againstFloor.table(list)))
 		add("neighbors", otherTable(list))
 		sections = append(sections, latencySections(latencyLines(list), machine)...)
-	}
-	if features := featureTable(list); len(features.Rows) > 0 {
-		sections = append(sections, pageSection{name: "features", text: features.Markdown()},
-			pageSection{name: "machine", text: machine})
 	}
 	return sections
 }
@@ -176,15 +172,15 @@ func splitLosses(t benchreport.Table) (losses, others benchreport.Table) {
 // rateChartSection returns a chart in which both brokers have the same client. It returns nothing unless the difference
 // between the two, when both flush, is beyond the noise.
 func rateChartSection(list []*group) []pageSection {
-	system := func(name string) *group { return find(list, Versus, largeRow, name, 0) }
+	system := func(name string) *group { return find(list, largeRow, name) }
 	ours, flushing, unflushed := system(franzSystem), system(kafkaFlushSystem), system(kafkaSystem)
 	if ours == nil || flushing == nil || unflushed == nil {
 		return nil
 	}
 	rate := figure{value: msgsPerSec, good: higher}
-	same, hasSame := rate.compare(ours, flushing)
-	other, hasOther := rate.compare(ours, unflushed)
-	verdict := rate.verdict(same, ours, flushing)
+	same, hasSame := compareTurns(rate, ours, flushing)
+	other, hasOther := compareTurns(rate, ours, unflushed)
+	verdict := verdictOn(rate, same, ours, flushing)
 	if !hasSame || !hasOther || (verdict != better && verdict != worse) {
 		return nil
 	}
@@ -198,8 +194,8 @@ func rateChartSection(list []*group) []pageSection {
 
 var (
 	// localPaths matches the program and the flags of a command line that only apply to the machine it ran on.
-	localPaths  = regexp.MustCompile(`^\S+| --?(mortard|model|dir|out|cache)[ =]\S+`)
-	releasePath = regexp.MustCompile(`(--?(?:release|base)[ =])\S*/\S+`)
+	localPaths = regexp.MustCompile(`^\S+| --?(mortard|model|dir|out)[ =]\S+`)
+	basePath   = regexp.MustCompile(`(--?base[ =])\S*/\S+`)
 	// versionNumber finds the number in a peer's description, which starts with its name and the output of its --version.
 	versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
 )
@@ -243,7 +239,7 @@ func machineSection(env *Environment, further ...*Environment) string {
 func makeCommand(env *Environment) string {
 	command := "make bench"
 	if args := strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")); args != "" {
-		command += " ARGS='" + releasePath.ReplaceAllString(args, "${1}EARLIER_MORTARD") + "'"
+		command += " ARGS='" + basePath.ReplaceAllString(args, "${1}EARLIER_MORTARD") + "'"
 	}
 	return command
 }

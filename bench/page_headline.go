@@ -10,13 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// headlineKafkas are the systems that HeadlineRows compare with.
+// headlineKafkas are the systems that the headline rows compare with.
 var headlineKafkas = []struct{ system, column, phrase string }{
 	{kafkaFlushSystem, "Kafka, flushing", "a Kafka that also flushes"},
 	{kafkaSystem, "Kafka, not flushing", "a Kafka that does not flush"},
 }
 
-// headline has the results of one of HeadlineRows.
+// headline has the results of a headline row.
 type headline struct {
 	row     *row
 	results []*group
@@ -26,7 +26,7 @@ type headline struct {
 // also gives the README's comparison, and the leads and losses in words.
 func headlineSections(env *Environment, list []*group) (sections []pageSection) {
 	for _, r := range []*row{headlineSteadyRow(), headlineStallRow()} {
-		if slices.ContainsFunc(list, func(g *group) bool { return g.variant == r.name }) {
+		if slices.ContainsFunc(list, func(g *group) bool { return g.row == r.name }) {
 			sections = append(sections, headline{r, list}.sections(env)...)
 		}
 	}
@@ -58,11 +58,11 @@ func (h headline) sections(env *Environment) []pageSection {
 }
 
 func (h headline) result(system string) *group {
-	return find(h.results, Versus, h.row.name, system, 0)
+	return find(h.results, h.row.name, system)
 }
 
 func (h headline) latency(system string) latencyLine {
-	return h.result(system).pooledLatency(wholeLatency)
+	return pooledLatency(h.result(system), wholeLatency)
 }
 
 func (h headline) checkWhole() error {
@@ -75,7 +75,7 @@ func (h headline) checkWhole() error {
 		if g.repeat == nil {
 			return errors.New("it needs two runs: repeat the run, and pass both results")
 		}
-		lines := []latencyLine{g.pooledLatency(wholeLatency), g.repeat.pooledLatency(wholeLatency)}
+		lines := []latencyLine{pooledLatency(g, wholeLatency), pooledLatency(g.repeat, wholeLatency)}
 		lines[0].row, lines[1].row = r, r
 		if err := requireExtent(lines, headlineTurns, headlineTurns*int64(r.job.Messages(r.turnLength))); err != nil {
 			return err
@@ -121,11 +121,14 @@ func (h headline) judge(kafka string) (verdicts []headlineVerdict) {
 	for _, f := range []struct {
 		figure
 		percentile float64
-	}{{figure{"p50", p50, lower}, 50}, {figure{"p99", p99, lower}, 99}} {
+	}{
+		{figure{name: "p50", value: p50, good: lower}, 50},
+		{figure{name: "p99", value: p99, good: lower}, 99},
+	} {
 		inRun := func(ours, theirs *group) (pairedRatio, string) {
-			ratio, _ := f.compare(ours, theirs) // checkWhole has counted the turns
+			ratio, _ := compareTurns(f.figure, ours, theirs) // checkWhole has counted the turns
 			verdict := qualify(ratio.verdict(lower), ours, theirs)
-			if line := theirs.pooledLatency(wholeLatency); verdict == better && f.name == "p99" && line.paused() {
+			if line := pooledLatency(theirs, wholeLatency); verdict == better && f.name == "p99" && line.paused() {
 				verdict = pausesText
 			}
 			return ratio, verdict

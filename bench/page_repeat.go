@@ -72,14 +72,14 @@ func UpdatePageFromTwoRuns(path string, a, b Results) error {
 // linkRepeats points each result to its counterpart in the other run. Only a rate beyond saturation may lack one.
 func linkRepeats(list, other []*group) error {
 	for _, g := range list {
-		g.repeat = find(other, g.workload, g.variant, g.system, g.size)
+		g.repeat = find(other, g.row, g.system)
 		rate := g.samples[0].Rate
-		if g.repeat == nil && g.variant == deliveryRow(int(rate)) && beyondSaturation(other, rate) {
+		if g.repeat == nil && g.row == deliveryRow(int(rate)) && beyondSaturation(other, rate) {
 			continue
 		}
 		if g.repeat == nil || len(g.repeat.samples) != len(g.samples) {
 			return fmt.Errorf("the runs differ in the turns of %s in %s: pass two whole runs of one command",
-				g.system, g.variant)
+				g.system, g.row)
 		}
 	}
 	return nil
@@ -91,7 +91,7 @@ func advantageOverRepeat(list []*group) (sum float64) {
 	for _, r := range versusRows() {
 		var ours, theirs []float64
 		for _, system := range r.systems {
-			switch g := find(list, Versus, r.name, system, 0); {
+			switch g := find(list, r.name, system); {
 			case g == nil || g.repeat == nil || system == floorName:
 			case strings.HasPrefix(system, mortardName):
 				ours = append(ours, gainOverRepeat(r, g))
@@ -114,7 +114,7 @@ func gainOverRepeat(r *row, g *group) float64 {
 		return float64(good) * math.Log(value/repeated)
 	}
 	if r.measuresLatency() {
-		a, b := g.pooledLatency(wholeLatency), g.repeat.pooledLatency(wholeLatency)
+		a, b := pooledLatency(g, wholeLatency), pooledLatency(g.repeat, wholeLatency)
 		return (gain(lower, a.At(50), b.At(50)) + gain(lower, a.At(99), b.At(99))) / 2
 	}
 	f := r.compared()[0]

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
 func pageWith(sections ...string) (page string) {
@@ -21,10 +23,10 @@ func runAt(second int64, samples ...[]Sample) Results {
 // headlineTurnsOf returns a whole row in which each of headlineSystems has a constant latency in ms.
 func headlineTurnsOf(r *row, ms ...float64) (samples []Sample) {
 	for i, system := range headlineSystems {
-		h := newHist()
+		h := load.NewHistogram()
 		h.RecordValues(int64(ms[i]*1e6), int64(r.job.Messages(r.turnLength)))
 		for round := range headlineTurns {
-			samples = append(samples, Sample{Workload: Versus, Variant: r.name, System: system, Size: kib,
+			samples = append(samples, Sample{Row: r.name, System: system, Size: 1024,
 				Round: round + 1, Latency: poolableQuantiles(h), CPU: &CPUSplit{Other: 97, Stolen: 3}})
 		}
 	}
@@ -102,7 +104,7 @@ func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
 func TestUpdatePage_SeparatesDeliveryFromPublishingAndMarksTmpfs(t *testing.T) {
 	tmpfs := delivered(1000, tmpfsSystem, 7, 0)
 	for i := range tmpfs {
-		tmpfs[i].Variant, tmpfs[i].PublishLatency = tmpfsRow, delivered(1000, tmpfsSystem, 3, 0)[0].Latency
+		tmpfs[i].Row, tmpfs[i].PublishLatency = tmpfsRow, delivered(1000, tmpfsSystem, 3, 0)[0].Latency
 	}
 	page := updated(t, "perf.md", pageWith("delivery", "latency"),
 		slices.Concat(tmpfs, rates(largeRow, floorName, 2, 2, 2), rates(largeRow, batchSystem, 1, 1, 1)))

@@ -30,7 +30,7 @@ func tempPage(t *testing.T, name, text string) string {
 // rates returns a sample per round of one system in one row, from thousands of messages per second.
 func rates(row, system string, perRound ...float64) (list []Sample) {
 	for i, rate := range perRound {
-		list = append(list, Sample{Workload: Versus, Variant: row, System: system, Size: kib, Round: i + 1,
+		list = append(list, Sample{Row: row, System: system, Size: 1024, Round: i + 1,
 			MsgsPerSec: 1000 * rate})
 	}
 	return list
@@ -45,7 +45,7 @@ func comparedSamples() []Sample {
 		rates(smallRow, batchSystem, 20, 40, 80), rates(smallRow, kafkaSystem, 10, 20, 40), // the ranges overlap
 		rates(smallRow, franzSystem, 5, 10, 20),
 		rates(largeRow, batchSystem, 20, 40, 50), rates(largeRow, kafkaSystem, 21, 20, 21),
-		rates(keyedRow, batchSystem, 90, 91), rates(keyedRow, kafkaSystem, 10, 11),
+		rates("publish-100b-keyed", batchSystem, 90, 91), rates("publish-100b-keyed", kafkaSystem, 10, 11),
 		rates(clusterRow, batchSystem, 90, 91, 92), cold,
 		delivered(1000, mortardName, 2, 0), delivered(1000, kafkaSystem, 900, 2),
 		delivered(2000, mortardName, 2, 2), delivered(2000, kafkaSystem, 4, 0))
@@ -65,7 +65,7 @@ func updated(t *testing.T, name, text string, samples []Sample) string {
 	t.Helper()
 	var saved bytes.Buffer
 	err := WriteJSONLines(&saved, &Environment{Commit: "abc", CPUs: 2,
-		Command: "/local/mortarbench --mortard /local/mortard --rounds 3 --out=/local/out --release /local/old"},
+		Command: "/local/mortarbench --mortard /local/mortard --rounds 3 --out=/local/out --base /local/old"},
 		samples)
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func section(page, name string) string {
 func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 	before := readText(t, "../docs/perf.md") + readText(t, "../docs/reference/performance.md")
 	page := updated(t, "perf.md", before, comparedSamples())
-	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
+	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --base EARLIER_MORTARD'",
 		"| 100 B | msgs/s | 2.00 (2.00-2.00) | better |",
 		"| 1 KiB | msgs/s | 1.66 (0.49-5.54) | within noise |",
 		"| msgs/s | 8.30 (6.80-10.12) | not warm |",
@@ -138,31 +138,6 @@ func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
 	wantAll(t, readText(t, filepath.Join(filepath.Dir(path), chart)), "Kafka, flushing", "10,000", "20,000")
 }
 
-func TestWriteSummary_FitsATerminal(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Workloads, cfg.Release, cfg.Versus.Peers = []string{Versus}, "old", VersusPeers()
-	var samples []Sample
-	for _, st := range cfg.steps() {
-		for i, system := range st.entrants {
-			for _, s := range rates(st.name, system, 3000, 30*float64(i+1), 3000) {
-				s.Latency, s.CPUSecondsPerMillion, s.PeakRSSBytes = delivered(1, "", 100, 0)[0].Latency, 1, 1e9
-				s.MBPerSec, s.Seconds, s.CPU = 3000, 1, &CPUSplit{Idle: 1}
-				samples = append(samples, s)
-			}
-		}
-	}
-	var summary strings.Builder
-	if err := WriteSummary(&summary, samples); err != nil {
-		t.Fatal(err)
-	}
-	wantAll(t, summary.String(), "Against the floor", "Against the base", "Against Kafka", "peak MB")
-	for line := range strings.Lines(summary.String()) {
-		if len([]rune(line)) > 101 {
-			t.Errorf("more than 100 columns: %s", line)
-		}
-	}
-}
-
 func TestShardAdvice_PrefersFewerShards(t *testing.T) {
 	names := shardSystems(4)
 	samples := slices.Concat(rates(shardsRow, names[0], 50), rates(shardsRow, names[1], 95),
@@ -184,17 +159,6 @@ func TestUtilization_NamesTheLimit(t *testing.T) {
 	}
 }
 
-func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
-	samples := []Sample{
-		{Workload: "grants", Variant: withGrants, System: mortardName, Size: grantsSize, Round: 1, MsgsPerSec: 190e3},
-		{Workload: "grants", Variant: fullRights, System: mortardName, Size: grantsSize, Round: 1, MsgsPerSec: 200e3},
-		{Workload: "find", Variant: "index", System: mortardName, Size: findSize, Round: 1, MsgsPerSec: 1},
-	}
-	// The index has no row, because the run lacks the figure without it.
-	wantAll(t, updated(t, "performance.md", pageWith("features", "machine"), samples),
-		"Commit `abc`", "-:|\n| Grants | Publish 100 B, k/s | 190 | 200 |\n\n")
-}
-
 func TestUpdatePage_ChangesNothingWhenItFails(t *testing.T) {
 	for text, want := range map[string]string{
 		"<!-- begin kafka -->\n<!-- end kafka -->\n<!-- begin losses -->\nprose": "<!-- end losses -->",
@@ -204,15 +168,6 @@ func TestUpdatePage_ChangesNothingWhenItFails(t *testing.T) {
 		err := UpdatePage(path, &Environment{}, comparedSamples())
 		if err == nil || !strings.Contains(err.Error(), want) || readText(t, path) != text {
 			t.Errorf("got %v and the page %q", err, readText(t, path))
-		}
-	}
-}
-
-func TestReadJSONLines_NamesTheBadLine(t *testing.T) {
-	const header = `{"Environment":{}}` + "\n"
-	for input, want := range map[string]string{"": "line 1", "{}": "line 1", header + `{"Workload":`: "line 2", header + header: "line 2"} {
-		if _, _, err := ReadJSONLines(strings.NewReader(input)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want an error about %s", input, err, want)
 		}
 	}
 }

@@ -3,25 +3,14 @@ package bench
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/aclements/go-moremath/stats"
 )
 
 const (
-	// leastPairs is the fewest pairs of turns from which a ratio is reported.
-	leastPairs = 3
 	// leastDifference is the smallest ratio that counts. Two processes of one binary can differ steadily by a little,
 	// for example through the places of their files, and no number of turns averages that out.
 	leastDifference = 1.03
-)
-
-// direction says which values of a figure are better.
-type direction float64
-
-const (
-	higher direction = 1
-	lower  direction = -1
 )
 
 // The verdicts on a ratio.
@@ -64,18 +53,4 @@ func (r pairedRatio) verdict(good direction) string {
 	default:
 		return worse
 	}
-}
-
-// turnOrder returns the order of the systems in a round, from 1. An even round reverses the one before it, which
-// cancels a steady drift. The next two rounds begin with another system, so that none always follows the same one.
-func turnOrder[S any](systems []S, round int) []S {
-	if len(systems) == 0 {
-		return nil
-	}
-	first := (round - 1) / 2 % len(systems)
-	order := slices.Concat(systems[first:], systems[:first])
-	if round%2 == 0 {
-		slices.Reverse(order)
-	}
-	return order
 }

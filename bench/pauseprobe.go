@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	// probeKind makes RunEchoServer run the pause probe.
-	probeKind = "pause-probe"
+	// pauseProbeRole is the role of the child that calls runPauseProbe.
+	pauseProbeRole = "pause-probe"
+	// longPause is the least delay that counts as a pause.
+	longPause = time.Millisecond
 	// probeSleep is the probe's period. It sees a pause only from the end of a sleep, so it may miss this much of each.
 	probeSleep = 2 * time.Millisecond
 	// schedstatPath has the calling thread's time on a CPU and then its time in the run queue, in nanoseconds.
@@ -85,7 +87,7 @@ func (c threadClock) queued() (time.Duration, error) {
 }
 
 // runPauseProbe is the probe whose result is Pauses. It does no I/O, so a slow disk does not delay it.
-func runPauseProbe() error {
+func runPauseProbe(string) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	schedstat, err := os.Open(schedstatPath)
@@ -102,15 +104,16 @@ func runPauseProbe() error {
 	return json.NewEncoder(os.Stdout).Encode(p)
 }
 
-// withPauseProbe runs fn and, in a turn at a fixed rate, records the machine's pauses meanwhile. Without the kernel's
-// scheduler statistics it records none, because it could not tell them from a broker that occupies the CPUs.
-func withPauseProbe(ctx context.Context, s *Sample, fn func() error) error {
-	if _, err := os.Stat(schedstatPath); err != nil || s.Rate == 0 {
-		return fn()
+// watchPauses runs fn and returns the machine's pauses meanwhile. Without the kernel's scheduler statistics it returns
+// nil, because it could not tell them from a broker that occupies the CPUs.
+func watchPauses(ctx context.Context, fn func() error) (pauses *Pauses, err error) {
+	if _, err := os.Stat(schedstatPath); err != nil {
+		return nil, fn()
 	}
-	probe, err := startProbe(ctx, probeKind)
+	probe, err := startProbe(ctx, pauseProbeRole, "")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return errors.Join(fn(), probe.stop(&s.Pauses))
+	err = errors.Join(fn(), probe.stop(&pauses))
+	return pauses, err
 }

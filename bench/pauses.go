@@ -6,30 +6,12 @@ import "slices"
 // well below 1, because the probe misses the start of each pause, and the broker has a queue to clear after it.
 const explainedShare = 0.5
 
-// noisyPercent is the share of the time from which the host delays enough messages to reach the p99.
-const noisyPercent = 1
-
-// minStolenSeconds is five ticks of /proc/stat.
-const minStolenSeconds = 0.05
-
 // Pauses are the times during which the machine did not run a thread that was due, although no other was in its way.
 type Pauses struct {
 	// Seconds is how long the probe watched.
 	Seconds float64
 	// Lengths are in microseconds.
 	Lengths []float64 `json:",omitempty"`
-}
-
-// pooledPauses returns the pauses of all turns. It returns none unless every turn was watched.
-func (g *group) pooledPauses() (all Pauses) {
-	for _, s := range g.samples {
-		if s.Pauses == nil {
-			return Pauses{}
-		}
-		all.Seconds += s.Pauses.Seconds
-		all.Lengths = append(all.Lengths, s.Pauses.Lengths...)
-	}
-	return all
 }
 
 // lostPercent returns the pauses' share of the time.
@@ -62,24 +44,4 @@ func (p *Pauses) idealP99() (x float64) {
 // explain reports whether the pauses can explain a p99 in microseconds. It is the one rule for all systems.
 func (p *Pauses) explain(p99 float64) bool {
 	return p99 > 0 && p.idealP99() >= explainedShare*p99
-}
-
-// steal is the CPU time that the machine wanted, and the part of it that the host gave to others, in seconds. It covers
-// every CPU and the shortest delays, both of which the probe misses.
-type steal struct{ wanted, stolen float64 }
-
-// add counts a turn, if its CPU time is known.
-func (s *steal) add(c *CPUSplit) {
-	if c != nil {
-		s.wanted += c.sum() - c.Idle
-		s.stolen += c.Stolen
-	}
-}
-
-// percent returns the stolen share. The kernel counts in ticks, so a few of them mean nothing.
-func (s *steal) percent() float64 {
-	if s.stolen < minStolenSeconds {
-		return 0
-	}
-	return 100 * s.stolen / s.wanted
 }

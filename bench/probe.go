@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/bench/internal/child"
 )
 
 // probeProcess observes the machine during a turn. It is a process of its own, so that the load generator's garbage
@@ -20,9 +22,9 @@ type probeProcess struct {
 	out *bufio.Reader
 }
 
-// startProbe returns when the probe has begun. kind is an argument of RunEchoServer. The caller must stop the probe.
-func startProbe(ctx context.Context, kind string) (*probeProcess, error) {
-	cmd, err := selfCommand(ctx, kind)
+// startProbe returns when the probe has begun. The caller must stop the probe.
+func startProbe(ctx context.Context, role, arg string) (*probeProcess, error) {
+	cmd, err := child.Command(ctx, role, arg)
 	if err != nil {
 		return nil, err
 	}
@@ -32,11 +34,11 @@ func startProbe(ctx context.Context, kind string) (*probeProcess, error) {
 		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", kind, err)
+		return nil, fmt.Errorf("start %s: %w", role, err)
 	}
 	p := &probeProcess{cmd: cmd, in: in, out: bufio.NewReader(out)}
 	if _, err := p.out.ReadString('\n'); err != nil {
-		return nil, fmt.Errorf("start %s: %w", kind, errors.Join(err, in.Close(), cmd.Wait()))
+		return nil, fmt.Errorf("start %s: %w", role, errors.Join(err, in.Close(), cmd.Wait()))
 	}
 	return p, nil
 }

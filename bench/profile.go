@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// profiles are the files of one case's profiles.
+// profiles are the files of one turn's profiles.
 type profiles struct {
 	prefix string
 	kinds  []string // those that were taken
@@ -51,7 +51,7 @@ type profiler struct {
 }
 
 // startProfiles begins profiles for a load that takes about d; the files' names start with prefix. The profiler's stop
-// waits for what has begun; a nil one does nothing.
+// waits for what has begun.
 func startProfiles(b *harness.Daemon, prefix string, d time.Duration) *profiler {
 	p := &profiler{d: b, list: profiles{prefix: prefix}}
 	done := make(chan error, 1)
@@ -69,27 +69,6 @@ func startProfiles(b *harness.Daemon, prefix string, d time.Duration) *profiler 
 // profileTime is how long startProfiles needs load, for a load of about d.
 func profileTime(d time.Duration) time.Duration {
 	return time.Duration(max(1, int(d.Seconds()/2))+max(1, int(d.Seconds()/4))+2) * time.Second
-}
-
-// profile begins profiles of a broker where they are asked for, during a load that measure knows nothing of. The caller calls finish
-// when that has ended.
-func (r *runner) profile(d *harness.Daemon, s *Sample) (finish func() error) {
-	if !r.cfg.Profile {
-		return func() error { return nil }
-	}
-	p := startProfiles(d, filepath.Join(r.cfg.Out, s.fileName()), r.cfg.Duration)
-	return func() error {
-		list, err := p.stop()
-		r.profiles = append(r.profiles, list)
-		return err
-	}
-}
-
-// abandon waits for what has begun, for a run that has failed anyway.
-func (p *profiler) abandon() {
-	if p != nil {
-		_, _ = p.stop()
-	}
 }
 
 func (p *profiler) loadEnded() bool {
@@ -145,9 +124,9 @@ const (
 	summaryName  = "profiles.md"
 )
 
-// summarise writes, when nothing is measured any more, the stacks of every CPU, block and mutex profile in the folded form
+// summarize writes, when nothing is measured any more, the stacks of every CPU, block and mutex profile in the folded form
 // that flame graph tools read ("a;b;c value"), and profiles.md with the functions at the top. binary is the broker's.
-func summarise(binary, out string, list []profiles) error {
+func summarize(binary, out string, list []profiles) error {
 	f, err := os.Create(filepath.Join(out, summaryName))
 	if err != nil {
 		return err
@@ -157,7 +136,7 @@ func summarise(binary, out string, list []profiles) error {
 	for _, p := range list {
 		fmt.Fprintf(w, "\n## %s\n", filepath.Base(p.prefix))
 		if len(p.missed) > 0 {
-			fmt.Fprintf(w, "\nToo short for: %s. Use a longer --duration or --journal-multiple.\n", strings.Join(p.missed, ", "))
+			fmt.Fprintf(w, "\nToo short for: %s. Use a longer --duration.\n", strings.Join(p.missed, ", "))
 		}
 		for _, kind := range []string{"cpu", "allocs", "heap", "block", "mutex"} {
 			if !slices.Contains(p.kinds, kind) {

@@ -25,14 +25,14 @@ func remoteRows() []*row {
 	}
 }
 
-// dialer returns how the clients of a row connect to the host, or nil if they do so directly.
-func (h *host) dialer(r *row) load.DialFunc {
+// dialer returns how the row's clients connect to a host, or nil if they do so directly.
+func (r *row) dialer(h *Host) (load.DialFunc, error) {
 	switch {
 	case r.remote:
-		return h.line.Dial
+		return h.remoteDialer(remoteRoundTrip)
 	case r.roundTrip > 0:
-		return load.Dial(r.roundTrip)
+		return load.Dial(r.roundTrip), nil
 	default:
-		return nil
+		return nil, nil
 	}
 }

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/bench/internal/repeat"
 	"github.com/mortarmq/mortarmq/client"
 )
 
@@ -22,38 +19,18 @@ const (
 	trickleInterval = 4 * time.Second
 )
 
-// SteadyOutcome is the course of a turn in a steady row.
-type SteadyOutcome struct {
-	Seconds []SteadySecond
-	// WorkCounted says that the broker reports its background work.
-	WorkCounted bool `json:",omitempty"`
-	// ExpiredBytes is the payload that retention had to delete in steady-deletion. DeletedBytes is by how much the
-	// broker's files shrank during the turn, without the turn's own messages.
-	ExpiredBytes, DeletedBytes int64 `json:",omitempty"`
-}
-
-// SteadySecond is one second of a turn. Its times are in microseconds.
-type SteadySecond struct {
-	// P99 and Max are of the latency until delivery.
-	P99, Max float64
-	// ProbeFlush is the longest flush of the independent writer, if that ran.
-	ProbeFlush float64 `json:",omitempty"`
-	// Work is the background work that the brokers reported.
-	Work WorkByKind `json:",omitempty"`
-}
-
 // steadyTrial measures the row's job on a new topic, beside a small one that keeps retention at work.
 func steadyTrial(ctx context.Context, e *entrant, s *Sample) error {
 	s.Steady = &SteadyOutcome{}
 	job := e.row.job
 	job.Topic = load.Topic{Name: e.newName(), Partitions: e.row.partitions}
-	job.LeadIn, job.Duration = steadyLeadIn(e.r.cfg.Duration), e.r.cfg.loadTime()
+	job.LeadIn, job.Duration = steadyLeadIn(e.length), e.loadTime()
 	if e.row.steady == steadyExpiring {
 		job.Topic.Retention = expiringRetention
 	}
 	recorded := *e
-	recorded.client = &steadyRecorder{Client: e.client, host: e.host, outcome: s.Steady,
-		flushProbe: e.r.cfg.Versus.FlushProbe, mayLackWork: strings.HasPrefix(e.system.name, releaseName)}
+	recorded.client = &steadyRecorder{Client: e.client, host: e.host.Host, outcome: s.Steady,
+		flushProbe: e.settings.FlushProbe}
 	measure := func(job load.Job) error {
 		return besideTrickle(ctx, e, func() error { return recorded.measureTimedPart(ctx, s, job) })
 	}
@@ -88,36 +65,14 @@ func besideTrickle(ctx context.Context, e *entrant, fn func() error) error {
 		if err := publish(); err != nil {
 			return err
 		}
-		return repeatDuring(trickleInterval, publish, fn)
+		return repeat.During(trickleInterval, publish, fn)
 	})
-}
-
-// repeatDuring calls fn, and meanwhile calls repeated after each interval until that fails.
-func repeatDuring(interval time.Duration, repeated, fn func() error) error {
-	ticker, ended := time.NewTicker(interval), make(chan struct{})
-	defer ticker.Stop()
-	var background errgroup.Group
-	background.Go(func() error {
-		for {
-			select {
-			case <-ended:
-				return nil
-			case <-ticker.C:
-				if err := repeated(); err != nil {
-					return err
-				}
-			}
-		}
-	})
-	err := fn()
-	close(ended)
-	return errors.Join(err, background.Wait())
 }
 
 // besideExpiry fills another topic, and gives it a short retention when the timed part of the job begins. The broker
 // deletes its files two checkpoints later.
 func besideExpiry(ctx context.Context, e *entrant, job load.Job, o *SteadyOutcome, measure func(load.Job) error) error {
-	o.ExpiredBytes = e.r.cfg.Versus.BacklogBytes * 4 / 3
+	o.ExpiredBytes = e.settings.BacklogBytes * 4 / 3
 	if err := e.needSpace(o.ExpiredBytes); err != nil {
 		return err
 	}
@@ -128,7 +83,7 @@ func besideExpiry(ctx context.Context, e *entrant, job load.Job, o *SteadyOutcom
 		}
 		job.Meter = func(timed func() error) error {
 			before := e.host.storedBytes()
-			if err := setRetention(ctx, e.host.mortard.addr, stored.Topic.Name, shortestRetention); err != nil {
+			if err := setRetention(ctx, e.host.addr, stored.Topic.Name, shortestRetention); err != nil {
 				return err
 			}
 			err := timed()
@@ -155,16 +110,14 @@ func setRetention(ctx context.Context, addr, topic string, retention time.Durati
 // steadyRecorder is a client that records each second of a job's timed part.
 type steadyRecorder struct {
 	load.Client
-	host       *host
+	host       *Host
 	outcome    *SteadyOutcome
 	flushProbe bool
-	// mayLackWork says that the broker may be too old to report its background work.
-	mayLackWork bool
 }
 
 // Run implements load.Client.
 func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic.Uint64) (load.Result, error) {
-	work, err := newWorkLog(r.host, r.mayLackWork)
+	work, err := newWorkLog(r.host)
 	if err != nil {
 		return load.Result{}, err
 	}
@@ -176,7 +129,7 @@ func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic
 			if !r.flushProbe {
 				return work.record(timed)
 			}
-			flushes, err = withWriter(ctx, r.host, func() error { return work.record(timed) })
+			flushes, err = withWriter(ctx, r.host.dir, func() error { return work.record(timed) })
 			return err
 		})
 	}
@@ -184,56 +137,11 @@ func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic
 	if err != nil {
 		return res, err
 	}
-	r.outcome.Seconds, r.outcome.WorkCounted = splitSeconds(res.Timeline, job.Rate), work.isAvailable()
+	r.outcome.Seconds = splitSeconds(res.Timeline, job.Rate)
 	for _, flush := range flushes {
 		second := r.outcome.secondAt(flush.Began.Sub(res.Began))
 		second.ProbeFlush = max(second.ProbeFlush, float64(flush.Took.Microseconds()))
 	}
-	for _, interval := range work.intervals {
-		r.outcome.secondAt(interval.middle.Sub(res.Began)).addWork(interval.work)
-	}
+	work.addTo(r.outcome, res.Began)
 	return res, nil
-}
-
-// splitSeconds takes the messages to have completed in the order in which they were due, which is nearly so.
-func splitSeconds(latencies []time.Duration, rate float64) (seconds []SteadySecond) {
-	for part := range slices.Chunk(latencies, int(rate)) {
-		h := load.NewHistogram()
-		for _, latency := range part {
-			load.Record(h, latency)
-		}
-		q := quantiles(h)
-		seconds = append(seconds, SteadySecond{P99: q.P99, Max: q.Max})
-	}
-	return seconds
-}
-
-// secondAt returns the second that contains a time since the turn began, or else the first or the last.
-func (o *SteadyOutcome) secondAt(since time.Duration) *SteadySecond {
-	return &o.Seconds[min(max(int(since/time.Second), 0), len(o.Seconds)-1)]
-}
-
-func (s *SteadySecond) addWork(work WorkByKind) {
-	if s.Work == nil {
-		s.Work = WorkByKind{}
-	}
-	for kind, w := range work {
-		s.Work.add(kind, w)
-	}
-}
-
-// worstP99 returns the highest p99 of one second.
-func (o *SteadyOutcome) worstP99() (worst float64) {
-	for _, s := range o.Seconds {
-		worst = max(worst, s.P99)
-	}
-	return worst
-}
-
-// count returns how often a kind of background work was done.
-func (o *SteadyOutcome) count(kind string) (sum int64) {
-	for _, s := range o.Seconds {
-		sum += s.Work[kind].Count
-	}
-	return sum
 }

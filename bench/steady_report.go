@@ -32,13 +32,13 @@ type steadyLine struct {
 // steadyLines returns the results of one run's steady rows. Those of a system on as many nodes stand together.
 func steadyLines(list []*group) (lines []steadyLine) {
 	eachResult(list, func(r *row, g *group) {
-		l := steadyLine{latencyLine: g.pooledLatency(wholeLatency)}
+		l := steadyLine{latencyLine: pooledLatency(g, wholeLatency)}
 		l.row, l.Load, l.System = r, r.title, r.titleOf(g.system)
 		l.turn = slices.MaxFunc(g.samples, func(a, b *Sample) int {
 			return cmp.Compare(a.Steady.worstP99(), b.Steady.worstP99())
 		})
-		if few := find(list, Versus, steadyRowName(r.nodes, fewPartitions), g.system, 0); few != nil && few != g {
-			l.few = few.pooledLatency(wholeLatency).Latency
+		if few := find(list, steadyRowName(r.nodes, fewPartitions), g.system); few != nil && few != g {
+			l.few = pooledLatency(few, wholeLatency).Latency
 		}
 		lines = append(lines, l)
 	})
@@ -155,4 +155,13 @@ func (l *steadyLine) timeline() benchreport.Timeline {
 		t.Lanes = append(t.Lanes, lane)
 	}
 	return t
+}
+
+// workKinds are the broker's names for its background work, with their titles in reports.
+var workKinds = []struct{ name, title string }{
+	{"writeback", "Writeback"},
+	{"sweep", "Sweeps"},
+	{"checkpoint", "Checkpoints"},
+	{"segment_roll", "Segment rolls"},
+	{"removal", "Removals"},
 }

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
@@ -34,6 +33,7 @@ var steadyPartitions = []int{fewPartitions, 1000, 10_000}
 // steadyLeadIn returns the untimed load before a turn. By default it visits each of 10,000 partitions once.
 func steadyLeadIn(turn time.Duration) time.Duration { return turn / 12 }
 
+// steadyRowName returns the name of a steady row on one node or three.
 func steadyRowName(nodes int, suffix any) string {
 	if nodes > 1 {
 		return fmt.Sprint("steady-cluster-", suffix)
@@ -66,43 +66,12 @@ func steadyRows(nodes int) (rows []*row) {
 		r.job = load.Job{Kind: load.Deliver, Rate: steadyRate, RoundRobin: true}
 		r.trial, r.nodes, r.extra = steadyTrial, nodes, true
 		r.defaultRounds, r.turnLength = 1, steadyTurn
+		if r.steady != steadyExpiring { // that one runs only by name
+			r.sets = []string{steadySet}
+		}
 	}
 	return rows
 }
 
-// SteadyRows returns those of VersusRows that run through the broker's background work, except for steady-expiring,
-// which runs only by name.
-func SteadyRows() []string {
-	return rowNames(func(r *row) bool { return r.steady != "" && r.steady != steadyExpiring })
-}
-
+// allSteadyRows includes the one that steadySet lacks.
 func allSteadyRows() []string { return rowNames(func(r *row) bool { return r.steady != "" }) }
-
-// SteadyTime estimates how long the selected steady rows take on a machine with two CPUs.
-func (c *Config) SteadyTime() (total time.Duration) {
-	// A turn also waits for a quiet disk, and creates and deletes its partitions.
-	const (
-		perTurn          = 3 * time.Second
-		perPartition     = time.Millisecond
-		perJavaPartition = 8 * time.Millisecond
-	)
-	var started []hostKey
-	for _, st := range c.steps() {
-		if st.steady == "" {
-			continue
-		}
-		for _, name := range st.entrants {
-			warmup, each := c.Versus.WarmupLimit/6, perPartition
-			if isJavaBroker(name) {
-				warmup, each = 2*c.Versus.WarmupLimit, perJavaPartition
-			}
-			if key := st.hostOf(systemNamed(name)); !slices.Contains(started, key) {
-				started = append(started, key)
-				total += warmup
-			}
-			setup := perTurn + each*time.Duration(st.partitions*st.nodes)
-			total += time.Duration(st.rounds) * (setup + steadyLeadIn(st.length) + st.length)
-		}
-	}
-	return total
-}

@@ -5,45 +5,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench/internal/repeat"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // workPath serves a node's counters of background work. Unlike /metrics, it visits no partition and waits for no shard.
 const workPath = "/api/v1/latency/counters"
-
-// workKinds are the broker's names for its background work, with their titles in reports.
-var workKinds = []struct{ name, title string }{
-	{"writeback", "Writeback"},
-	{"sweep", "Sweeps"},
-	{"checkpoint", "Checkpoints"},
-	{"segment_roll", "Segment rolls"},
-	{"removal", "Removals"},
-}
-
-// Work is an amount of one kind of background work.
-type Work struct {
-	Count int64 `json:",omitempty"`
-	// DiskMicros is the time during which the work had an operation in flight.
-	DiskMicros int64 `json:",omitempty"`
-}
-
-// WorkByKind has background work by the broker's name for it, summed over all nodes and shards.
-type WorkByKind map[string]Work
-
-func (w WorkByKind) add(kind string, more Work) {
-	w[kind] = Work{Count: w[kind].Count + more.Count, DiskMicros: w[kind].DiskMicros + more.DiskMicros}
-}
-
-// since returns the kinds that have changed since an earlier reading, and by how much.
-func (w WorkByKind) since(before WorkByKind) WorkByKind {
-	done := WorkByKind{}
-	for kind, total := range w {
-		if earlier := before[kind]; total != earlier {
-			done[kind] = Work{Count: total.Count - earlier.Count, DiskMicros: total.DiskMicros - earlier.DiskMicros}
-		}
-	}
-	return done
-}
 
 // workInterval is the work between two readings.
 type workInterval struct {
@@ -61,19 +28,15 @@ type workLog struct {
 	lastAt time.Time
 }
 
-// newWorkLog returns a log that stays empty for a Java broker, and for a mortard without the counters if that is
-// allowed.
-func newWorkLog(h *host, mayLackCounters bool) (*workLog, error) {
+// newWorkLog returns a log that stays empty for a broker other than mortard.
+func newWorkLog(h *Host) (*workLog, error) {
 	l := &workLog{nodes: h.daemons()}
 	if !l.isAvailable() {
 		return l, nil
 	}
 	reading, err := l.read()
 	if err == nil && len(reading) == 0 {
-		err = fmt.Errorf("%s has no background work: pass an older mortard as --base", workPath)
-	}
-	if err != nil && mayLackCounters {
-		return &workLog{}, nil
+		err = fmt.Errorf("%s has no background work: use mortard 0.9.0 or later", workPath)
 	}
 	return l, err
 }
@@ -108,7 +71,7 @@ func (l *workLog) record(fn func() error) error {
 	if err := l.sample(); err != nil {
 		return err
 	}
-	return errors.Join(repeatDuring(time.Second, l.sample, fn), l.sample())
+	return errors.Join(repeat.During(time.Second, l.sample, fn), l.sample())
 }
 
 func (l *workLog) sample() error {
@@ -122,4 +85,12 @@ func (l *workLog) sample() error {
 	}
 	l.last, l.lastAt = reading, at
 	return nil
+}
+
+// addTo adds the recorded work to the seconds of a turn that began then.
+func (l *workLog) addTo(o *SteadyOutcome, began time.Time) {
+	o.WorkCounted = l.isAvailable()
+	for _, interval := range l.intervals {
+		o.secondAt(interval.middle.Sub(began)).addWork(interval.work)
+	}
 }

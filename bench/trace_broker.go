@@ -24,7 +24,8 @@ type journalReading struct {
 	files int
 }
 
-func readJournals(h *host) (journalReading, error) {
+// readJournals reads the brokers' metrics, and counts their journal files.
+func (h *Host) readJournals() (journalReading, error) {
 	var metrics bytes.Buffer
 	for _, d := range h.daemons() {
 		if err := d.Fetch("/metrics", &metrics); err != nil {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// writerKind, followed by a path, makes RunEchoServer run the independent writer.
-	writerKind = "writer:"
+	// writerRole is the role of the child that calls runWriter.
+	writerRole = "writer"
 	// The writer overwrites and flushes writerBytes, and then sleeps for writerSleep.
 	writerBytes = 4 << 10
 	writerSleep = 10 * time.Millisecond
@@ -28,9 +28,10 @@ type WriterFlush struct {
 	DeviceBytes int64
 }
 
-// withWriter runs fn beside the independent writer, and returns the writer's longest flush of each second.
-func withWriter(ctx context.Context, h *host, fn func() error) (flushes []WriterFlush, err error) {
-	writer, err := startProbe(ctx, writerKind+filepath.Join(h.dir, "writer"))
+// withWriter runs fn beside the independent writer, whose file is in dir. It returns the writer's longest flush of
+// each second.
+func withWriter(ctx context.Context, dir string, fn func() error) (flushes []WriterFlush, err error) {
+	writer, err := startProbe(ctx, writerRole, filepath.Join(dir, "writer"))
 	if err != nil {
 		return nil, err
 	}

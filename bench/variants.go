@@ -9,14 +9,12 @@ import (
 
 // These rows repeat delivery-1000 without a disk, and without io_uring.
 const (
-	tmpfsRow, tmpfsSystem = "tmpfs-1000", mortardName + "-tmpfs"
-	preadRow, preadSystem = "pread-1000", mortardName + "-pread"
-	variantTurn           = 2 * time.Second
+	tmpfsRow    = "tmpfs-1000"
+	preadRow    = "pread-1000"
+	variantTurn = 2 * time.Second
 
-	tmpfsDir = "/dev/shm"
 	// tmpfsFreeBytes hold the journal, and what one window of the warm-up publishes.
 	tmpfsFreeBytes = 3 << 30
-	tmpfsNote      = "On tmpfs nothing is durable, so that row shows the software's own latency."
 )
 
 func variantRows() []*row {

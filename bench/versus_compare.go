@@ -8,50 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// figure is a number that is taken from each turn of a row. It is 0 if the turn lacks it.
-type figure struct {
-	name  string
-	value func(*Sample) float64
-	good  direction
-}
-
-// The names of the figures that are percentiles.
-const (
-	p50Figure  = "p50 ms"
-	p99Figure  = "p99 ms"
-	p999Figure = "p99.9 ms"
-)
-
-func cpuPerGB(s *Sample) float64 { return cpu(s) * 1000 / float64(s.Size) }
-
-func percentileFigures(of func(*Sample) *Quantiles) []figure {
-	at := func(percentile float64) func(*Sample) float64 {
-		return orZero(of, func(q *Quantiles) float64 { return q.latency().At(percentile) / 1000 })
-	}
-	return []figure{{p50Figure, at(50), lower}, {p99Figure, at(99), lower}, {p999Figure, at(99.9), lower}}
-}
-
-// measuresLatency reports whether the row's figures are latencies and not rates.
-func (r *row) measuresLatency() bool { return r.job.Rate > 0 || r.job.Kind == load.Single }
-
-// measuresThroughput reports whether the row's figures are a rate and its CPU time.
-func (r *row) measuresThroughput() bool { return r.figures == nil && !r.measuresLatency() }
-
-// compared returns the figures by which systems are compared in the row.
-func (r *row) compared() []figure {
-	if r.figures != nil {
-		return r.figures
-	}
-	if !r.measuresLatency() {
-		return []figure{{"msgs/s", msgsPerSec, higher}, {"CPU s/GB", cpuPerGB, lower}}
-	}
-	list := percentileFigures(func(s *Sample) *Quantiles { return s.Latency })
-	if r.job.Producers > 1 && r.job.Rate == 0 {
-		list = append(list, figure{"msgs/s", msgsPerSec, higher})
-	}
-	return append(list, figure{"CPU µs/msg", cpu, lower})
-}
-
 // comparison is one table of paired ratios.
 type comparison struct {
 	title, ours, theirs string
@@ -76,6 +32,7 @@ var (
 	comparisons = []comparison{againstFloor, againstBase, againstKafka, againstFlushingKafka,
 		{"Against RocketMQ with ASYNC_FLUSH", product, "RocketMQ", eachClient(rocketSystem)},
 		{"Against RocketMQ with SYNC_FLUSH", product, "RocketMQ", eachClient(rocketFlushSystem)},
+		{"Against NATS JetStream with sync_interval always", product, "NATS", eachClient(natsSystem)},
 		{"The cost of TLS", "TLS", "Plain", map[string]string{tlsSystem: mortardName, peerTLSSystem: mortardName}},
 		{"Backlogs from followers", "Default", "Leader only",
 			map[string]string{batchSystem: leaderBatchSystem, mortardName: leaderSystem}},
@@ -88,7 +45,7 @@ var (
 func (c *comparison) table(list []*group) benchreport.Table {
 	t := benchreport.Table{Title: c.title, Columns: []string{"Load", "", c.ours, c.theirs, "Ratio (95%)", ""}}
 	eachResult(list, func(r *row, ours *group) {
-		theirs := find(list, Versus, r.name, c.against[ours.system], 0)
+		theirs := find(list, r.name, c.against[ours.system])
 		if theirs == nil || (theirs.system == floorName && r.job.Kind == load.Deliver) { // the floor delivers nothing
 			return
 		}
@@ -98,38 +55,38 @@ func (c *comparison) table(list []*group) benchreport.Table {
 		}
 		figures := r.compared()
 		if c.title == againstBase.title && r.measuresThroughput() { // other systems divide the work differently
-			figures = append(figures, figure{"thread s/GB", threadPerGB, lower})
+			figures = append(figures, figure{name: "thread s/GB", value: threadPerGB, good: lower})
 		}
 		for _, f := range figures {
-			if ratio, ok := f.compare(ours, theirs); ok {
+			if ratio, ok := compareTurns(f, ours, theirs); ok {
 				t.Rows = append(t.Rows, []string{label, f.name, benchreport.Number(ratio.ours),
-					benchreport.Number(ratio.theirs), ratio.String(), f.verdict(ratio, ours, theirs)})
+					benchreport.Number(ratio.theirs), ratio.String(), verdictOn(f, ratio, ours, theirs)})
 			}
 		}
 	})
 	return t
 }
 
-// verdict withholds a lead that the repeated run, if there is one, does not show.
-func (f *figure) verdict(ratio pairedRatio, ours, theirs *group) string {
-	verdict := f.verdictOfRun(ratio, ours, theirs)
+// verdictOn withholds a lead that the repeated run, if there is one, does not show.
+func verdictOn(f figure, ratio pairedRatio, ours, theirs *group) string {
+	verdict := verdictOfRun(f, ratio, ours, theirs)
 	if verdict != better || ours.repeat == nil || theirs.repeat == nil {
 		return verdict
 	}
-	repeated, ok := f.compare(ours.repeat, theirs.repeat)
-	if !ok || f.verdictOfRun(repeated, ours.repeat, theirs.repeat) != better {
+	repeated, ok := compareTurns(f, ours.repeat, theirs.repeat)
+	if !ok || verdictOfRun(f, repeated, ours.repeat, theirs.repeat) != better {
 		return unrepeatedText
 	}
 	return better
 }
 
 // verdictOfRun withholds a lead in the tail if the machine may have raised the other system's p99.
-func (f *figure) verdictOfRun(ratio pairedRatio, ours, theirs *group) string {
+func verdictOfRun(f figure, ratio pairedRatio, ours, theirs *group) string {
 	verdict := qualify(ratio.verdict(f.good), ours, theirs)
 	if verdict != better || (f.name != p99Figure && f.name != p999Figure) {
 		return verdict
 	}
-	switch line := theirs.pooledLatency(wholeLatency); {
+	switch line := pooledLatency(theirs, wholeLatency); {
 	case line.paused():
 		return pausesText
 	case line.noisy():
@@ -139,8 +96,8 @@ func (f *figure) verdictOfRun(ratio pairedRatio, ours, theirs *group) string {
 	}
 }
 
-// compare pairs the turns of the same round.
-func (f *figure) compare(ours, theirs *group) (pairedRatio, bool) {
+// compareTurns pairs the turns of the same round.
+func compareTurns(f figure, ours, theirs *group) (pairedRatio, bool) {
 	var pairs [][2]float64
 	for _, a := range ours.samples {
 		i := slices.IndexFunc(theirs.samples, func(b *Sample) bool { return b.Round == a.Round })
@@ -150,8 +107,6 @@ func (f *figure) compare(ours, theirs *group) (pairedRatio, bool) {
 	}
 	return comparePairs(pairs)
 }
-
-const overloadedText = "overloaded"
 
 // qualify withholds a lead that rests on an overloaded or cold system. It excuses no loss.
 func qualify(verdict string, ours, theirs *group) string {
@@ -165,15 +120,4 @@ func qualify(verdict string, ours, theirs *group) string {
 	default:
 		return verdict
 	}
-}
-
-// overloaded reports whether at least half of the turns were, so that the median may be such a turn's.
-func (g *group) overloaded() bool {
-	n := 0
-	for _, s := range g.samples {
-		if s.Overloaded {
-			n++
-		}
-	}
-	return 2*n >= len(g.samples)
 }

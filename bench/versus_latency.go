@@ -9,16 +9,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// The remarks on a latency, besides overloadedText, and what they mean.
+// The remarks that only a pooled latency has, and the notes that explain all remarks.
 const (
-	pausesText   = "pauses"
 	pausesNote   = `"pauses" says that the machine's pauses can explain the p99, and gives their share of the time.`
 	noisyText    = "noisy"
 	noisyNote    = `"noisy" gives the share of the time that the host took, in short pauses or as CPU steal.`
 	coldText     = "not warm"
 	coldNote     = `"not warm" says that the broker was still getting faster when its warm-up ended.`
-	busyDiskText = "busy disk"
 	busyDiskNote = `"busy disk" says that a turn began before the disk was quiet.`
+	tmpfsNote    = "On tmpfs nothing is durable, so that row shows the software's own latency."
 	rawNote      = "Nothing is subtracted from any figure."
 )
 
@@ -69,7 +68,7 @@ func (l *latencyLine) remark() string {
 func wholeLatency(s *Sample) *Quantiles { return s.Latency }
 
 // pooledLatency returns the distribution of one latency over the turns that have it.
-func (g *group) pooledLatency(of func(*Sample) *Quantiles) (l latencyLine) {
+func pooledLatency(g *group, of func(*Sample) *Quantiles) (l latencyLine) {
 	var turns []*Quantiles
 	for _, s := range g.samples {
 		if q := of(s); q != nil {
@@ -87,7 +86,7 @@ func (g *group) pooledLatency(of func(*Sample) *Quantiles) (l latencyLine) {
 func latencyLines(list []*group) (lines []latencyLine) {
 	eachResult(list, func(r *row, g *group) {
 		add := func(until string, of func(*Sample) *Quantiles) {
-			l := g.pooledLatency(of)
+			l := pooledLatency(g, of)
 			l.row, l.Load, l.System, l.Until = r, r.title, r.titleOf(g.system), until
 			if r.inRateSeries() {
 				l.Rate = r.job.Rate
@@ -144,4 +143,30 @@ func remarkNotes(lines []latencyLine) (notes string) {
 		notes += busyDiskNote + "\n"
 	}
 	return notes
+}
+
+// noisyPercent is the share of the time from which the host delays enough messages to reach the p99.
+const noisyPercent = 1
+
+// minStolenSeconds is five ticks of /proc/stat.
+const minStolenSeconds = 0.05
+
+// steal is the CPU time that the machine wanted, and the part of it that the host gave to others, in seconds. It covers
+// every CPU and the shortest delays, both of which the probe misses.
+type steal struct{ wanted, stolen float64 }
+
+// add counts a turn, if its CPU time is known.
+func (s *steal) add(c *CPUSplit) {
+	if c != nil {
+		s.wanted += c.sum() - c.Idle
+		s.stolen += c.Stolen
+	}
+}
+
+// percent returns the stolen share. The kernel counts in ticks, so a few of them mean nothing.
+func (s *steal) percent() float64 {
+	if s.stolen < minStolenSeconds {
+		return 0
+	}
+	return 100 * s.stolen / s.wanted
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/load"
@@ -83,6 +82,29 @@ func peerPlan() plan {
 	}
 }
 
+// natsPlan compares work queues in about three minutes.
+func natsPlan() plan {
+	p := plan{}
+	for _, r := range versusRows() {
+		if r.isIn(jobsSet) {
+			p[r.name] = defaultTurns(r)
+		}
+	}
+	return p
+}
+
+// defaultTurns apply to a row that no plan has.
+func defaultTurns(r *row) turns {
+	t := turns{5, 2 * time.Second, r.systems}
+	if r.defaultSystems != nil {
+		t.entrants = r.defaultSystems
+	}
+	if r.job.Kind == load.Deliver && !r.isIn(deployedSet) {
+		t.length = latencyTurn
+	}
+	return turns{cmp.Or(r.defaultRounds, t.rounds), cmp.Or(r.turnLength, t.length), t.entrants}
+}
+
 // add merges another plan into p.
 func (p plan) add(other plan) {
 	for name, t := range other {
@@ -101,15 +123,15 @@ type step struct {
 
 // steps applies the settings to the plan of the selected comparisons.
 func (c *Config) steps() (steps []step) {
-	if !slices.Contains(c.Workloads, Versus) {
-		return nil
-	}
-	v, p := &c.Versus, plan{}
-	if c.Release != "" {
+	p, named := plan{}, slices.Concat(c.Peers, c.Systems)
+	if c.Base != "" {
 		p.add(basePlan())
 	}
-	if len(v.Peers) > 0 || slices.ContainsFunc(v.Systems, isJavaBroker) {
+	if slices.ContainsFunc(named, isJavaBroker) {
 		p.add(peerPlan())
+	}
+	if slices.Contains(named, natsSystem) {
+		p.add(natsPlan())
 	}
 	overview := len(p) == 0
 	if overview {
@@ -117,27 +139,19 @@ func (c *Config) steps() (steps []step) {
 	}
 	for _, r := range versusRows() {
 		t, planned := p[r.name]
-		selected := slices.Contains(v.Rows, r.name)
-		if len(v.Rows) == 0 {
-			selected = planned || (len(v.Systems) > 0 && !r.extra)
+		selected := slices.Contains(c.Rows, r.name)
+		if len(c.Rows) == 0 {
+			selected = planned || (len(c.Systems) > 0 && !r.extra)
 		}
 		if !planned {
-			t = turns{5, 2 * time.Second, r.systems}
-			if r.defaultSystems != nil {
-				t.entrants = r.defaultSystems
-			}
-			if r.job.Kind == load.Deliver && !r.deployed {
-				t.length = latencyTurn
-			}
-			t.length = cmp.Or(r.turnLength, t.length)
-			t.rounds = cmp.Or(r.defaultRounds, t.rounds)
+			t = defaultTurns(r)
 		}
-		if v.shortened {
+		if c.shortened {
 			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5
 		}
-		t = turns{cmp.Or(v.Rounds, t.rounds), cmp.Or(v.Duration, t.length), c.entrants(r, t.entrants)}
+		t = turns{cmp.Or(c.Rounds, t.rounds), cmp.Or(c.Duration, t.length), c.entrants(r, t.entrants)}
 		if selected && len(t.entrants) > 0 {
-			steps = append(steps, step{r, t, overview && planned && len(v.Rows) == 0 && r.inRateSeries()})
+			steps = append(steps, step{r, t, overview && planned && len(c.Rows) == 0 && r.inRateSeries()})
 		}
 	}
 	return steps
@@ -145,22 +159,50 @@ func (c *Config) steps() (steps []step) {
 
 // entrants returns the systems that run a row: those that were named, or else the defaults that are selected.
 func (c *Config) entrants(r *row, defaults []string) []string {
-	v := &c.Versus
 	return slices.DeleteFunc(slices.Clone(r.systems), func(name string) bool {
-		if strings.HasPrefix(name, releaseName) && c.Release == "" && !slices.Contains(v.Required, name) {
+		if isBase(name) && c.Base == "" && !slices.Contains(c.Required, name) {
 			return true
 		}
-		if len(v.Systems) > 0 {
-			return !slices.Contains(v.Systems, name)
+		if len(c.Systems) > 0 {
+			return !slices.Contains(c.Systems, name)
 		}
-		return !slices.Contains(defaults, name) || (isJavaBroker(name) && !slices.Contains(v.Peers, name))
+		return !slices.Contains(defaults, name) || (isPeer(name) && !slices.Contains(c.Peers, name))
 	})
 }
 
-// versusSystems returns the systems that run in some row.
-func (c *Config) versusSystems() []*system {
+// selectedSystems returns the systems that run in some row.
+func (c *Config) selectedSystems() []string {
 	steps := c.steps()
-	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
-		return !slices.ContainsFunc(steps, func(st step) bool { return slices.Contains(st.entrants, s.name) })
+	return slices.DeleteFunc(VersusSystems(), func(name string) bool {
+		return !slices.ContainsFunc(steps, func(st step) bool { return slices.Contains(st.entrants, name) })
 	})
+}
+
+// SteadyTime estimates how long the selected steady rows take on a machine with two CPUs.
+func (c *Config) SteadyTime() (total time.Duration) {
+	// A turn also waits for a quiet disk, and creates and deletes its partitions.
+	const (
+		perTurn          = 3 * time.Second
+		perPartition     = time.Millisecond
+		perJavaPartition = 8 * time.Millisecond
+	)
+	var started []hostKey
+	for _, st := range c.steps() {
+		if st.steady == "" {
+			continue
+		}
+		for _, name := range st.entrants {
+			warmup, each := c.WarmupLimit/6, perPartition
+			if isJavaBroker(name) {
+				warmup, each = 2*c.WarmupLimit, perJavaPartition
+			}
+			if key := st.hostOf(systemNamed(name)); !slices.Contains(started, key) {
+				started = append(started, key)
+				total += warmup
+			}
+			setup := perTurn + each*time.Duration(st.partitions*st.nodes)
+			total += time.Duration(st.rounds) * (setup + steadyLeadIn(st.length) + st.length)
+		}
+	}
+	return total
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// eachResult calls fn with the turns of each system in each row of the Versus workload, in the order of the tables.
+// eachResult calls fn with the turns of each system in each row, in the order of the tables.
 func eachResult(list []*group, fn func(*row, *group)) {
 	for _, r := range versusRows() {
 		for _, system := range r.systems {
-			if g := find(list, Versus, r.name, system, 0); g != nil {
+			if g := find(list, r.name, system); g != nil {
 				fn(r, g)
 			}
 		}
@@ -23,7 +23,7 @@ func eachResult(list []*group, fn func(*row, *group)) {
 // splitRows divides results into those of some rows, and the others.
 func splitRows(list []*group, names []string) (selected, others []*group) {
 	for _, g := range list {
-		if isVersus(g) && slices.Contains(names, g.variant) {
+		if slices.Contains(names, g.row) {
 			selected = append(selected, g)
 		} else {
 			others = append(others, g)
@@ -32,11 +32,11 @@ func splitRows(list []*group, names []string) (selected, others []*group) {
 	return selected, others
 }
 
-// versusReport has the tables and charts for which the Versus workload has results.
+// versusReport has the tables and charts for which a run has results.
 func versusReport(list []*group) *benchreport.Report {
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
-	tail, others := splitRows(list, TailRows())
+	tail, others := splitRows(list, RowsIn(tailSet))
 	steady, others := splitRows(others, allSteadyRows())
 	lines, steadyResults := latencyLines(others), steadyLines(steady)
 	tables := []benchreport.Table{
@@ -66,7 +66,7 @@ func throughputTable(list []*group) benchreport.Table {
 		}
 		median := func(f func(*Sample) float64) string { return benchreport.Number(g.spread(f).median) }
 		use, limit, disk := "-", "-", diskRate(list, r)
-		if disk > 0 && r.job.Kind == load.Publish && !isJavaBroker(g.system) && g.samples[0].CPU != nil {
+		if disk > 0 && r.job.Kind == load.Publish && !isPeer(g.system) && g.samples[0].CPU != nil {
 			u := utilizationOf(r, g, disk)
 			use, limit = fmt.Sprintf("%.0f%%", 100*u.disk), u.limit(g.system == floorName)
 		}

@@ -34,17 +34,13 @@ type row struct {
 	turnLength    time.Duration
 	// extra rows run only by name or by plan.
 	extra bool
-	// deployed marks the rows of DeployedRows.
-	deployed bool
-	// tail marks the rows of TailRows.
-	tail bool
-	// headline marks the rows of HeadlineRows.
-	headline bool
-	// fault is set in the rows of FaultRows, and in one of HeadlineRows.
+	// sets are the names that select this row together with others.
+	sets []string
+	// fault is set in the rows in which one of three nodes has a fault.
 	fault *fault
-	// failover is set in the rows of FailoverRows.
+	// failover is set in the rows in which applications lose their leader.
 	failover *failover
-	// links is set in the rows of LinkRows.
+	// links is set in the rows that compare links.
 	links linkKind
 	// steady is set in the rows whose names start with steady-.
 	steady steadyKind
@@ -53,7 +49,6 @@ type row struct {
 // Rows that other code refers to.
 const (
 	smallRow        = "publish-100b"
-	keyedRow        = "publish-100b-keyed"
 	largeRow        = "publish-1k"
 	keyedLargeRow   = "partitions-32"
 	smallClusterRow = "cluster-100b"
@@ -61,14 +56,29 @@ const (
 	shardsRow       = "shards-1k"
 	largeBacklogRow = "backlog-1k"
 	singleRow       = "single-1k"
-	quietRow        = "quiet-topic"
-	idleRow         = "idle-memory"
 	peakRow         = "peak-memory"
-	farPublishRow   = "publish-1k-far"
-	transactionsRow = "transactions-100"
 
 	clusterDeliveryRow = "cluster-delivery-1000"
-	farClusterRow      = "cluster-1k-far"
+)
+
+// The sets of rows.
+const (
+	deployedSet = "deployed"
+	failoverSet = "failover"
+	faultsSet   = "faults"
+	headlineSet = "headline"
+	jobsSet     = "jobs"
+	linksSet    = "links"
+	steadySet   = "steady"
+	tailSet     = "tail"
+)
+
+const (
+	kib = 1 << 10
+	// fewPartitions is the default of a row's topics.
+	fewPartitions = 4
+	// topicName and groupName are used on a broker that serves only one turn.
+	topicName, groupName = "bench", "g"
 )
 
 // farRoundTrip is the network delay of the rows that end in -far.
@@ -77,6 +87,7 @@ const farRoundTrip = 2 * time.Millisecond
 // deliveryRates are those of the delivery rows, in messages per second.
 var deliveryRates = []int{1000, 2000, 10_000, 20_000, 50_000, 100_000, 200_000, 400_000, 800_000, 1_600_000}
 
+// deliveryRow returns the name of the row that delivers at a rate.
 func deliveryRow(rate int) string { return fmt.Sprint("delivery-", rate) }
 
 // inRateSeries reports whether this is one of the delivery rows, which differ in nothing but the rate.
@@ -119,7 +130,7 @@ func versusRows() []*row {
 			systems: []string{batchSystem, franzSystem, kafkaSystem}},
 		{name: "backlog-beyond-memory", title: "Backlog beyond memory", job: stored, trial: firstRead(beyondMemory),
 			systems: []string{batchSystem, kafkaSystem}, extra: true},
-		{name: keyedRow, title: "100 B with keys", job: load.Job{Kind: load.Publish, Size: 100, Keyed: true},
+		{name: "publish-100b-keyed", title: "100 B with keys", job: load.Job{Kind: load.Publish, Size: 100, Keyed: true},
 			systems: []string{batchSystem, mortardName, kafkaSystem}},
 		{name: "partitions-256", title: "1 KiB, 256 partitions", job: keyed, partitions: 256,
 			systems: []string{mortardName, kafkaSystem}},
@@ -128,21 +139,21 @@ func versusRows() []*row {
 			figures: []figure{{"bytes written per byte", value(diskKey), lower}}},
 		{name: "sustained-1k", title: "1 KiB, long run", job: large, trial: sustained,
 			systems: []string{batchSystem, kafkaSystem}},
-		{name: farPublishRow, title: "1 KiB, 2 ms away", job: large, roundTrip: farRoundTrip, systems: clients,
+		{name: "publish-1k-far", title: "1 KiB, 2 ms away", job: large, roundTrip: farRoundTrip, systems: clients,
 			extra: true},
 		{name: "delivery-2000-far", title: "2,000/s, 2 ms away", job: load.Job{Kind: load.Deliver, Rate: 2000},
 			roundTrip: farRoundTrip, systems: []string{mortardName, kafkaSystem}, extra: true},
 		// Kafka flushes the topic, but not its transaction log.
-		{name: transactionsRow, title: "Transactions of 100", job: load.Job{Kind: load.Transact, Count: 100},
+		{name: "transactions-100", title: "Transactions of 100", job: load.Job{Kind: load.Transact, Count: 100},
 			systems: []string{franzSystem, kafkaFlushSystem, kafkaSystem}},
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), tailRows(1), steadyRows(1))
+	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), jobRows(), tailRows(1),
+		steadyRows(1))
 	rows = slices.Concat(rows, []*row{
-		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
-			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
-		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
+		readersRow(),
+		{name: "idle-memory", title: "Idle", trial: idleMemory, systems: ours,
 			figures: []figure{{"memory, MB", value(idleRSSKey), lower}}},
 		{name: peakRow, title: "New broker, 1 KiB", trial: peakMemory, systems: ours,
 			figures: []figure{{"peak MB", rss, lower}}},
@@ -153,7 +164,7 @@ func versusRows() []*row {
 			systems: []string{mortardName, franzSystem}},
 	})
 	rows = slices.Concat(rows, tailRows(3), steadyRows(3), clusterNeighborRows(), deployedClusterRows(), []*row{
-		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
+		{name: "cluster-1k-far", title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
 			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
 		farNeighborRow(),
 	}, linkRows(), []*row{headlineStallRow()}, faultRows(), failoverRows(), []*row{idleClientRow()})
@@ -194,5 +205,34 @@ func rowNames(keep func(*row) bool) (names []string) {
 	return names
 }
 
-// VersusRows returns the names that VersusConfig.Rows may hold.
+// VersusRows returns the names of all rows.
 func VersusRows() []string { return rowNames(func(*row) bool { return true }) }
+
+// titleOf names a system in a row. Where the Go client's batch calls also run, its other calls are the special case.
+func (r *row) titleOf(name string) string {
+	if slices.Contains(r.systems, name+"-batch") {
+		return systemNamed(name).title + ", per message"
+	}
+	return systemNamed(name).title
+}
+
+// isIn reports whether the row belongs to a set.
+func (r *row) isIn(set string) bool { return slices.Contains(r.sets, set) }
+
+// RowsIn returns the names of the rows of a set, or none if there is no such set.
+func RowsIn(set string) []string { return rowNames(func(r *row) bool { return r.isIn(set) }) }
+
+// SetNames returns the names of all sets, sorted.
+func SetNames() (names []string) {
+	for _, r := range versusRows() {
+		names = append(names, r.sets...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// hostOf identifies the host on which a system runs the row.
+func (r *row) hostOf(s *system) hostKey {
+	return hostKey{broker: s.broker, nodes: max(r.nodes, 1), peerRoundTrip: r.peerRoundTrip, faults: r.fault != nil,
+		links: r.links}
+}

@@ -1,21 +1,22 @@
 package bench
 
 import (
-	"debug/buildinfo"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
-	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// The systems of the Versus workload, besides floorName, mortardName (the Go client, a message at a time) and
-// releaseName.
+// The names of the systems.
 const (
+	// floorName is the minimal durable server of package floor.
+	floorName = "floor"
+	// mortardName is the Go client, a message at a time, and releaseName the same on the base.
+	mortardName = "mortard"
+	releaseName = "release"
+
 	batchSystem        = mortardName + "-batch"
 	franzSystem        = mortardName + "-franz"
 	sendfileSystem     = franzSystem + "-sendfile"
@@ -25,8 +26,11 @@ const (
 	rocketName         = "rocketmq"
 	rocketSystem       = rocketName + "-async"
 	rocketFlushSystem  = rocketName + "-sync"
+	natsSystem         = "nats"
 
 	releaseBatchSystem = releaseName + "-batch"
+	tmpfsSystem        = mortardName + "-tmpfs"
+	preadSystem        = mortardName + "-pread"
 	tlsSystem          = mortardName + "-tls"
 	peerTLSSystem      = mortardName + "-peer-tls"
 	leaderSystem       = mortardName + "-leader"
@@ -48,65 +52,92 @@ const (
 	viaJava = "-java"
 )
 
-// system is a broker together with a client. Systems that name the same broker share its processes.
+// system is a broker together with a client. Systems that have the same broker share its processes.
 type system struct {
-	name, broker string
+	name   string
+	broker *broker
 	// title names it in reports. A comma separates the broker from what is special about it.
 	title   string
 	durable bool
-	client  func(h *host, r *row) load.Client
+	client  clientFunc
 }
 
+// clientFunc returns a client of a host. dial, if set, opens its connections.
+type clientFunc func(h *Host, dial load.DialFunc) load.Client
+
+// product is the title of this tree's mortard.
 const product = "MortarMQ"
 
-var systems = []*system{
-	{floorName, floorName, benchreport.Floor, true, floorClient},
-	{batchSystem, mortardName, product, true, goClient(true)},
-	{mortardName, mortardName, product, true, goClient(false)},
-	{franzSystem, mortardName, product + ", franz-go", true, franzClient(nil)},
-	{javaSystem, mortardName, product, true, franzClient(nil)},
-	{sendfileSystem, sendfileSystem, product + ", sendfile", true, franzClient(nil)},
-	{tmpfsSystem, tmpfsSystem, product, false, goClient(false)},
-	{preadSystem, preadSystem, product, true, goClient(false)},
-	{tlsSystem, tlsSystem, product + ", TLS", true, goClient(false)},
-	{peerTLSSystem, peerTLSSystem, product + ", peer TLS", true, goClient(false)},
-	{leaderBatchSystem, leaderSystem, "Leader only", true, goClient(true)},
-	{leaderSystem, leaderSystem, "Leader only", true, goClient(false)},
-	{shardsPrefix + "1", shardsPrefix + "1", product + ", 1 shard", true, goClient(true)},
-	{shardsPrefix + "2", shardsPrefix + "2", product + ", 2 shards", true, goClient(true)},
-	{shardsPrefix + "4", shardsPrefix + "4", product + ", 4 shards", true, goClient(true)},
-	{shardsPrefix + "8", shardsPrefix + "8", product + ", 8 shards", true, goClient(true)},
-	{oneShardSystem, oneShardSystem, "Model, 1 shard", false, goClient(false)},
-	{eightShardsSystem, eightShardsSystem, "Model, 8 shards", false, goClient(false)},
-	{releaseBatchSystem, releaseName, "Base", true, goClient(true)},
-	{releaseName, releaseName, "Base", true, goClient(false)},
-	{releaseFranzSystem, releaseName, "Base, franz-go", true, franzClient(nil)},
-	{releaseJavaSystem, releaseName, "Base", true, franzClient(nil)},
-	{releaseShardsPrefix + "1", releaseShardsPrefix + "1", "Base, 1 shard", true, goClient(true)},
-	{releaseShardsPrefix + "4", releaseShardsPrefix + "4", "Base, 4 shards", true, goClient(true)},
-	{kafkaSystem, kafkaSystem, "Kafka", false, franzClient(nil)},
-	{kafkaFlushSystem, kafkaSystem, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
-	{rocketSystem, rocketSystem, "RocketMQ", false, javaClient},
-	{rocketFlushSystem, rocketFlushSystem, "RocketMQ, flushing", true, javaClient},
-	{kafkaJavaSystem, kafkaSystem, "Kafka", false, franzClient(nil)},
-	{kafkaTLSSystem, kafkaSystem, "Kafka, TLS", false, func(h *host, _ *row) load.Client {
-		return load.NewFranz(load.FranzOptions{Addr: h.jvm.(*jvmpeer.Kafka).TLSAddr, Replicas: 1, TLS: h.tls})
-	}},
+// The brokers that several systems share.
+var (
+	defaultBroker = mortardWith(mortardName, nil)
+	leaderBroker  = mortardWith(leaderSystem, map[string]any{"follower_offload_bytes": 0})
+	baseBroker    = &broker{name: releaseName, program: baseProgram}
+	kafkaBroker   = &broker{name: kafkaSystem, program: kafkaProgram}
+)
+
+var allSystems = []*system{
+	{floorName, &broker{name: floorName, program: floorProgram}, benchreport.Floor, true, floorClient},
+	{batchSystem, defaultBroker, product, true, goClient(true)},
+	{mortardName, defaultBroker, product, true, goClient(false)},
+	{franzSystem, defaultBroker, product + ", franz-go", true, franzClient(nil)},
+	{javaSystem, defaultBroker, product, true, franzClient(nil)},
+	{sendfileSystem, mortardWith(sendfileSystem, map[string]any{"kafka_sendfile": true}),
+		product + ", sendfile", true, franzClient(nil)},
+	{tmpfsSystem, &broker{name: tmpfsSystem, inMemory: true}, product, false, goClient(false)},
+	{preadSystem, mortardWith(preadSystem, map[string]any{"io_backend": "pread"}), product, true, goClient(false)},
+	{tlsSystem, &broker{name: tlsSystem, tls: true}, product + ", TLS", true, goClient(false)},
+	{peerTLSSystem, mortardWith(peerTLSSystem, map[string]any{"peer_tls": true}),
+		product + ", peer TLS", true, goClient(false)},
+	{leaderBatchSystem, leaderBroker, "Leader only", true, goClient(true)},
+	{leaderSystem, leaderBroker, "Leader only", true, goClient(false)},
+	withShards(shardsPrefix, mortardProgram, 1, product+", 1 shard"),
+	withShards(shardsPrefix, mortardProgram, 2, product+", 2 shards"),
+	withShards(shardsPrefix, mortardProgram, 4, product+", 4 shards"),
+	withShards(shardsPrefix, mortardProgram, 8, product+", 8 shards"),
+	{oneShardSystem, modelWith(oneShardSystem, 1), "Model, 1 shard", false, goClient(false)},
+	{eightShardsSystem, modelWith(eightShardsSystem, 8), "Model, 8 shards", false, goClient(false)},
+	{releaseBatchSystem, baseBroker, "Base", true, goClient(true)},
+	{releaseName, baseBroker, "Base", true, goClient(false)},
+	{releaseFranzSystem, baseBroker, "Base, franz-go", true, franzClient(nil)},
+	{releaseJavaSystem, baseBroker, "Base", true, franzClient(nil)},
+	withShards(releaseShardsPrefix, baseProgram, 1, "Base, 1 shard"),
+	withShards(releaseShardsPrefix, baseProgram, 4, "Base, 4 shards"),
+	{kafkaSystem, kafkaBroker, "Kafka", false, franzClient(nil)},
+	{kafkaFlushSystem, kafkaBroker, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
+	{rocketSystem, &broker{name: rocketSystem, program: rocketProgram}, "RocketMQ", false, rocketClient},
+	{rocketFlushSystem, &broker{name: rocketFlushSystem, program: rocketProgram, flush: true},
+		"RocketMQ, flushing", true, rocketClient},
+	{kafkaJavaSystem, kafkaBroker, "Kafka", false, franzClient(nil)},
+	{kafkaTLSSystem, kafkaBroker, "Kafka, TLS", false, kafkaTLSClient},
+	{natsSystem, &broker{name: natsSystem, program: natsProgram}, "NATS", true, natsClient},
 }
 
+func mortardWith(name string, settings map[string]any) *broker {
+	return &broker{name: name, program: mortardProgram, settings: settings}
+}
+
+// modelWith has small journals, because the page cache holds 24 of them.
+func modelWith(name string, shards int) *broker {
+	return &broker{name: name, program: modelProgram,
+		settings: map[string]any{"shards": shards, "journal_file_bytes": 8 << 20}}
+}
+
+func withShards(prefix string, p program, shards int, title string) *system {
+	name := fmt.Sprint(prefix, shards)
+	b := &broker{name: name, program: p, settings: map[string]any{"shards": shards}}
+	return &system{name, b, title, true, goClient(true)}
+}
+
+// systemNamed returns a system, whose name must be one of systemNames.
 func systemNamed(name string) *system {
-	return systems[slices.IndexFunc(systems, func(s *system) bool { return s.name == name })]
+	return allSystems[slices.IndexFunc(allSystems, func(s *system) bool { return s.name == name })]
 }
 
-// titleOf names a system in a row. Where the Go client's batch calls also run, its other calls are the special case.
-func (r *row) titleOf(name string) string {
-	if slices.Contains(r.systems, name+"-batch") {
-		return systemNamed(name).title + ", per message"
-	}
-	return systemNamed(name).title
-}
+// usesJavaProducer reports whether the system publishes through Kafka's Java producer.
+func (s *system) usesJavaProducer() bool { return strings.HasSuffix(s.name, viaJava) }
 
-// baseSystems maps systems to the same clients on Config.Release.
+// baseSystems maps systems to the same clients on the base.
 var baseSystems = map[string]string{mortardName: releaseName, batchSystem: releaseBatchSystem,
 	franzSystem: releaseFranzSystem, javaSystem: releaseJavaSystem}
 
@@ -129,46 +160,20 @@ func shardSystems(most int) (names []string) {
 	return names
 }
 
-func isJavaBroker(system string) bool { return isPeer(system) && system != floorName }
-
-// brokerSettings are those in which a broker differs from mortard's defaults. The model's journals are small, because
-// the page cache holds 24 of them.
-var brokerSettings = map[string]map[string]any{
-	sendfileSystem:     {"kafka_sendfile": true},
-	preadSystem:        {"io_backend": "pread"},
-	peerTLSSystem:      {"peer_tls": true},
-	leaderSystem:       {"follower_offload_bytes": 0},
-	oneShardSystem:     {"shards": 1, "journal_file_bytes": 8 << 20},
-	eightShardsSystem:  {"shards": 8, "journal_file_bytes": 8 << 20},
-	shardsPrefix + "1": {"shards": 1},
-	shardsPrefix + "2": {"shards": 2},
-	shardsPrefix + "4": {"shards": 4},
-	shardsPrefix + "8": {"shards": 8},
-
-	releaseShardsPrefix + "1": {"shards": 1},
-	releaseShardsPrefix + "4": {"shards": 4},
+// isJavaBroker reports whether a system's broker is Kafka or RocketMQ.
+func isJavaBroker(name string) bool {
+	return strings.HasPrefix(name, kafkaSystem) || strings.HasPrefix(name, rocketName)
 }
 
-func floorClient(h *host, _ *row) load.Client { return load.NewFloor(h.floor.addr) }
+// isPeer reports whether a system's broker is another product.
+func isPeer(name string) bool { return isJavaBroker(name) || name == natsSystem }
 
-func goClient(batches bool) func(*host, *row) load.Client {
-	return func(h *host, r *row) load.Client {
-		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, Dial: h.dialer(r), TLS: h.tls})
-	}
-}
+// isBase reports whether a system's broker is the base.
+func isBase(name string) bool { return strings.HasPrefix(name, releaseName) }
 
-func franzClient(configs map[string]string) func(*host, *row) load.Client {
-	return func(h *host, r *row) load.Client {
-		return load.NewFranz(load.FranzOptions{Addr: h.kafkaAddr, Replicas: max(r.nodes, 1), Configs: configs,
-			Assignment: h.assignment, Dial: h.dialer(r)})
-	}
-}
-
-func javaClient(h *host, _ *row) load.Client { return h.jvm.(*jvmpeer.RocketMQ) }
-
-// VersusSystems returns the names that VersusConfig.Systems may hold.
+// VersusSystems returns the names of all systems.
 func VersusSystems() (names []string) {
-	for _, s := range systems {
+	for _, s := range allSystems {
 		names = append(names, s.name)
 	}
 	return names
@@ -176,51 +181,5 @@ func VersusSystems() (names []string) {
 
 // VersusPeers returns those of VersusSystems that are other brokers.
 func VersusPeers() []string {
-	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isJavaBroker(name) })
-}
-
-// rocketFreeBytes is the disk space that a default run of both RocketMQ brokers may fill.
-const rocketFreeBytes = 30e9
-
-// installers download a Java peer, once per process, and return its version.
-var installers = map[string]func() (string, error){
-	kafkaSystem: sync.OnceValues(jvmpeer.InstallKafka),
-	viaJava:     sync.OnceValues(jvmpeer.InstallProducer),
-	rocketName:  sync.OnceValues(jvmpeer.InstallRocketMQ),
-}
-
-// install installs a system's broker if it is a Java peer, and returns its version. The error says why it cannot run.
-func (c *Config) install(name string) (version string, err error) {
-	product, _, _ := strings.Cut(name, "-")
-	switch free, err := freeBytes(c.Dir); {
-	case strings.HasPrefix(name, releaseName) && c.Release == "":
-		return "", errors.New("no --base was given")
-	case strings.HasPrefix(name, modelName):
-		return "", checkModel(c.Model)
-	case strings.HasSuffix(name, viaJava):
-		_, err := installers[viaJava]()
-		return "", err
-	case installers[product] == nil:
-		return "", nil
-	case product == rocketName && err == nil && free < rocketFreeBytes:
-		return "", fmt.Errorf("it needs %.0f GB free in %s", rocketFreeBytes/1e9, c.Dir)
-	}
-	return installers[product]()
-}
-
-// checkModel refuses a binary that would measure the real disk under the model's name.
-func checkModel(binary string) error {
-	if binary == "" {
-		return errors.New("no --model was given")
-	}
-	info, err := buildinfo.ReadFile(binary)
-	if err != nil {
-		return err
-	}
-	for _, s := range info.Settings {
-		if s.Key == "-tags" && slices.Contains(strings.Split(s.Value, ","), "modeldisk") {
-			return nil
-		}
-	}
-	return fmt.Errorf("%s was not built with the tag modeldisk: use the result of make build-model", binary)
+	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isPeer(name) })
 }

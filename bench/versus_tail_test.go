@@ -8,35 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Workloads, cfg.Versus.Rows, cfg.Versus.Peers = []string{Versus}, TailRows(), VersusPeers()
-	var total time.Duration
-	nodes := map[int]bool{}
-	for _, st := range cfg.steps() {
-		if messages := st.job.Messages(st.length) * uint64(st.rounds); st.rounds < 5 || messages < 100_000 {
-			t.Errorf("%s has %d turns and %d messages", st.name, st.rounds, messages)
-		}
-		wantAll(t, strings.Join(st.entrants, " "), "mortard mortard-franz kafka-flush kafka")
-		total += st.length * time.Duration(st.rounds*len(st.entrants))
-		nodes[st.nodes] = true
-	}
-	// Warm-ups, lead-ins and waits need the rest of the 40 minutes.
-	if total > 20*time.Minute || !nodes[1] || !nodes[3] {
-		t.Errorf("the turns take %v, on %v nodes", total, nodes)
-	}
-}
-
-func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
-	for name, turns := range overviewPlan(8) {
-		if turns.rounds < leastPairs {
-			t.Errorf("%s has %d turns", name, turns.rounds)
-		}
-	}
-}
-
 // longRun returns turns of 20,000 messages in tail-1000. In the first, a tenth of the messages take 100 times as long.
-func longRun(t *testing.T, rounds int) (samples []Sample) {
+func longRun(rounds int) (samples []Sample) {
 	for system, usual := range map[string]time.Duration{franzSystem: time.Millisecond,
 		kafkaFlushSystem: 2 * time.Millisecond, kafkaSystem: time.Millisecond / 2} {
 		for round := 1; round <= rounds; round++ {
@@ -49,11 +22,11 @@ func longRun(t *testing.T, rounds int) (samples []Sample) {
 					load.Record(h, usual)
 				}
 			}
-			s := Sample{Workload: Versus, Variant: "tail-1000", System: system, Size: kib, Round: round,
+			s := Sample{Row: "tail-1000", System: system, Size: 1024, Round: round,
 				PublishLatency: poolableQuantiles(responses),
-				Latency:        poolableQuantiles(h), Pauses: probed(t), BusyDisk: system == kafkaSystem && round == 2}
+				Latency:        poolableQuantiles(h), Pauses: probed(), BusyDisk: system == kafkaSystem && round == 2}
 			if system == kafkaFlushSystem && round == 1 {
-				s.Pauses = probed(t, scriptedSleep{paused: 200 * time.Millisecond})
+				s.Pauses = probed(200 * time.Millisecond)
 			}
 			samples = append(samples, s)
 		}
@@ -65,7 +38,7 @@ const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n" +
 	"<!-- begin tail-publish -->\n<!-- end tail-publish -->\n<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
 
 func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
-	page := updated(t, "perf.md", tailPage, longRun(t, tailTurns))
+	page := updated(t, "perf.md", tailPage, longRun(tailTurns))
 	t.Log(page)
 	// The median of the turns' p99s would be 1 ms.
 	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | 1.00 | 100 | 100 | 100 | 100 |  |",
@@ -76,7 +49,7 @@ func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 }
 
 func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
-	samples := longRun(t, tailTurns)
+	samples := longRun(tailTurns)
 	for i := range samples {
 		samples[i].Unsteady = samples[i].System == kafkaSystem
 	}
@@ -86,7 +59,7 @@ func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
 
 func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {
 	path := tempPage(t, "perf.md", tailPage)
-	err := UpdatePage(path, &Environment{}, longRun(t, tailTurns-1))
+	err := UpdatePage(path, &Environment{}, longRun(tailTurns-1))
 	if err == nil || !strings.Contains(err.Error(), "4 turns and 80,000 messages") || readText(t, path) != tailPage {
 		t.Errorf("got %v and the page %q", err, readText(t, path))
 	}
@@ -97,15 +70,5 @@ func TestLatencyLines_ResultsWithoutHistogramsKeepTheirMedians(t *testing.T) {
 	samples[0].Latency = delivered(1000, mortardName, 90, 0)[0].Latency
 	if l := latencyLines(groups(samples))[0]; l.At(99) != 2000 || l.Max != 180_000 || l.remark() != "" {
 		t.Errorf("got %+v", l)
-	}
-}
-
-func TestReadJSONLines_RefusesADamagedHistogram(t *testing.T) {
-	for _, damaged := range []string{"", "AAAA", "not base64"} {
-		input := `{"Environment":{}}` + "\n" + `{"Workload":"versus","Latency":{"Histogram":"` + damaged + `"}}`
-		_, _, err := ReadJSONLines(strings.NewReader(input))
-		if err == nil || !strings.Contains(err.Error(), "line 2: a histogram is damaged") {
-			t.Errorf("%q: got %v", damaged, err)
-		}
 	}
 }

@@ -28,6 +28,7 @@ type warmup struct {
 	unsteady bool
 }
 
+// String is the outcome in the log.
 func (w warmup) String() string {
 	if w.unsteady {
 		return fmt.Sprintf("not steady after %.0f s", w.took.Seconds())
@@ -67,52 +68,55 @@ func judge(windows []window) (steady, rested bool) {
 // warmUp loads the broker until it is steady, unless that has been done. A JVM gets each kind of load, and again with
 // TLS and with each codec. mortard gets publishes, once, which bring its memory and its journal to their full size.
 func (e *entrant) warmUp(ctx context.Context) error {
-	warming, limit := *e, e.r.cfg.Versus.WarmupLimit
+	warming, limit := *e, e.settings.WarmupLimit
 	switch {
-	case e.row.job.Kind == "" || e.host.floor != nil: // the row starts brokers of its own, or nothing needs it
+	case e.row.job.Kind == "" || e.host.runs(floorProgram): // the row starts brokers of its own, or nothing needs it
 		return nil
 	case e.row.links.isShaped(): // the links set the speed
 		return nil
-	case e.host.model: // full speed would only fill the page cache
+	case e.host.runs(modelProgram): // full speed would only fill the page cache
 		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
 	case e.row.fault != nil: // full speed would fill the small disks
 		warming.row = &row{job: load.Job{Kind: load.Deliver, Size: kib, Rate: highStallRate}, partitions: 1}
-		if e.host.jvm == nil {
+		if !e.host.isJava() {
 			limit /= 6
 		} else {
 			limit /= 2
 		}
-	case e.host.jvm == nil:
-		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
-		warming.client, warming.java = goClient(true)(e.host, warming.row), nil
+	case e.host.runs(natsProgram):
+		warming.row = &row{job: load.Job{Kind: load.Publish, Size: e.row.job.Size}}
 		limit /= 6
-	case len(e.host.warm) > 0 && e.system.broker != kafkaSystem:
+	case !e.host.isJava():
+		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
+		warming.client, warming.java = systemNamed(batchSystem).client(e.host.Host, nil), nil
+		limit /= 6
+	case len(e.host.warm) > 0 && !e.host.runs(kafkaProgram):
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2
-	case e.row.tail:
+	case e.row.isIn(tailSet):
 		limit *= 2
 	}
 	if warming.row.steady != "" { // each window creates a topic, so it must have few partitions
 		warming.row = &row{job: e.row.job, nodes: e.row.nodes}
 	}
-	if e.system.broker == kafkaSystem {
+	if e.host.runs(kafkaProgram) {
 		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
 		requests := *e
 		requests.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: fewPartitions}, nodes: e.row.nodes}
 		requests.system, requests.java = systemNamed(kafkaSystem), nil
-		requests.client = requests.system.client(e.host, requests.row)
+		requests.client = requests.system.client(e.host.Host, nil)
 		if err := requests.warmOnce(ctx, e.host.warm, limit); err != nil {
 			return err
 		}
 	}
 	err := warming.warmOnce(ctx, e.host.warm, limit)
 	e.warmup = warming.warmup
-	if err != nil || e.java == nil || e.host.jvm != nil {
+	if err != nil || e.java == nil || e.host.isJava() {
 		return err
 	}
 	client := *e
-	return client.warmOnce(ctx, e.java.warm, e.r.cfg.Versus.WarmupLimit)
+	return client.warmOnce(ctx, e.java.warm, e.settings.WarmupLimit)
 }
 
 // warmOnce runs windows of the entrant's row until they are steady, unless done has that kind of load.
@@ -125,14 +129,12 @@ func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit ti
 		e.warmup = w
 		return nil
 	}
-	// The windows are short, and take no profiles.
-	cfg := *e.r.cfg
-	cfg.Profile, cfg.Duration, cfg.Warmup = false, min(cfg.Duration, 2*time.Second), 0
-	cfg.Versus.BacklogBytes /= 4
-	if e.host.jvm == nil && e.java == nil { // nothing is compiled
-		cfg.Duration = min(cfg.Duration, time.Second) / 2
+	// The windows are short.
+	e.length, e.leadIn = min(e.length, 2*time.Second), 0
+	e.settings.BacklogBytes /= 4
+	if !e.host.isJava() && e.java == nil { // nothing is compiled
+		e.length = min(e.length, time.Second) / 2
 	}
-	e.r = (&runner{cfg: &cfg})
 	if e.row.job.Kind == load.Drain {
 		trial = cachedBacklog
 	}
@@ -165,7 +167,7 @@ func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
 	}
 	u, err := e.host.usage()
 	w := window{speed: s.MsgsPerSec, compiling: float64(e.compileTime()-compiled) / float64(time.Since(began))}
-	if e.host.jvm == nil { // a JVM's heap is fixed, and the files that it maps count as its memory
+	if !e.host.isJava() { // a JVM's heap is fixed, and the files that it maps count as its memory
 		w.rss = float64(u.RSS)
 	}
 	if s.Latency != nil {

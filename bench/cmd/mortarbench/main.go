@@ -14,27 +14,14 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/bench"
-	"github.com/mortarmq/mortarmq/bench/compare"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == bench.EchoArg {
-		kind := ""
-		if len(os.Args) > 2 {
-			kind = os.Args[2]
-		}
-		if err := bench.RunEchoServer(kind); err != nil {
-			fmt.Fprintln(os.Stderr, "mortarbench:", err)
-			os.Exit(1)
-		}
-		return
-	}
+	bench.ServeAsChild()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	switch err := run(ctx, os.Args[1:], os.Stdout, os.Stderr); {
@@ -76,8 +63,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			cfg.Dir = cfg.Out
 		}
 	}
-	if len(cfg.Versus.Peers) > 0 {
-		fmt.Fprintln(stderr, "preparing; the first run downloads the Java brokers")
+	if len(cfg.Peers) > 0 {
+		fmt.Fprintln(stderr, "preparing; the first run downloads the other brokers")
 	}
 	env := bench.ReadEnvironment(cfg)
 	fmt.Fprintf(stderr, "%d CPUs (%s), data in %s: %s\n", env.CPUs, env.CPU, cfg.Dir, env.FileSystem)
@@ -104,36 +91,6 @@ func check(cfg bench.Config) error {
 	return cfg.Validate()
 }
 
-// buildBrokers builds mortard into dir unless it was given, and the base unless that is a file.
-func buildBrokers(ctx context.Context, cfg *bench.Config, dir string, stderr io.Writer) (err error) {
-	if cfg.Mortard == "" {
-		fmt.Fprintln(stderr, "building mortard")
-		cfg.Mortard, err = harness.BuildMortard(dir, false)
-		if err != nil {
-			return err
-		}
-	}
-	if cfg.Release == "" {
-		return nil
-	}
-	if info, err := os.Stat(cfg.Release); err == nil && !info.IsDir() {
-		cfg.Release, err = filepath.Abs(cfg.Release)
-		return err
-	}
-	root, err := harness.RepoRoot()
-	tree := filepath.Join(dir, "base")
-	if err := errors.Join(err, os.Mkdir(tree, 0o750)); err != nil {
-		return err
-	}
-	if err := compare.Checkout(ctx, root, cfg.Release, tree); err != nil {
-		return fmt.Errorf("--base: %s is neither a file nor a commit: %w", cfg.Release, err)
-	}
-	fmt.Fprintln(stderr, "building mortard of", cfg.Release)
-	cfg.ReleaseSource = tree
-	cfg.Release, err = compare.BuildMortard(ctx, tree, tree)
-	return err
-}
-
 func measure(ctx context.Context, cfg *bench.Config, env *bench.Environment, stdout, stderr io.Writer) error {
 	log, err := os.Create(filepath.Join(cfg.Out, "progress.log"))
 	if err != nil {
@@ -146,18 +103,18 @@ func measure(ctx context.Context, cfg *bench.Config, env *bench.Environment, std
 	if width := terminalWidth(stderr); width > 0 {
 		status = &statusLine{w: stderr, width: width - 1}
 	}
-	// The files survive a run that is killed. The last call of report returns any lasting error.
-	cfg.Checkpoint = func(samples []bench.Sample) { _ = report(cfg, env, samples, io.Discard) }
+	// The files survive a run that is killed. The last call of writeReport returns any lasting error.
+	cfg.Checkpoint = func(samples []bench.Sample) { _ = writeReport(cfg, env, samples, io.Discard) }
 	samples, runErr := bench.Run(ctx, cfg, io.MultiWriter(log, status))
 	status.clear()
 	if len(samples) == 0 {
 		return cmp.Or(runErr, errors.New("nothing was measured; see "+log.Name()))
 	}
-	return errors.Join(runErr, report(cfg, env, samples, stdout)) // what was measured before an error is worth keeping
+	return errors.Join(runErr, writeReport(cfg, env, samples, stdout)) // what was measured before an error is worth keeping
 }
 
-// report writes the results' files and prints a summary.
-func report(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, stdout io.Writer) error {
+// writeReport writes the results' files and prints a summary.
+func writeReport(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, stdout io.Writer) error {
 	html := filepath.Join(cfg.Out, benchreport.PageFile)
 	err := errors.Join(
 		bench.WriteCharts(cfg.Out, samples),
@@ -168,9 +125,6 @@ func report(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, s
 			fmt.Fprintf(w, "%v\n\n", env)
 			return bench.WriteTable(w, samples)
 		}))
-	if terminalWidth(stdout) == 0 && !slices.Contains(cfg.Workloads, bench.Versus) {
-		return errors.Join(err, bench.WriteTable(stdout, samples)) // scripts read these tables from a pipe
-	}
 	fmt.Fprintln(stdout)
 	err = errors.Join(err, bench.WriteSummary(stdout, samples))
 	if profiles, _ := filepath.Glob(filepath.Join(cfg.Out, "*-cpu.pprof")); len(profiles) > 0 {

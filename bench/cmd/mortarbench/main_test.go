@@ -11,100 +11,83 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench"
-	"github.com/mortarmq/mortarmq/bench/peers"
 )
 
 func TestParse_ExplicitFlagsWinOverQuick(t *testing.T) {
-	for _, args := range [][]string{{"--quick", "--duration", "3s"}, {"--duration", "3s", "--quick"}} {
+	for _, args := range [][]string{{"--quick", "--warmup-limit", "3s"}, {"--warmup-limit", "3s", "--quick"}} {
 		cfg, err := parse(args, io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if cfg.Duration != 3*time.Second || cfg.Rounds != 1 {
-			t.Errorf("%q: duration %v, %d rounds", args, cfg.Duration, cfg.Rounds)
+		if cfg.WarmupLimit != 3*time.Second || cfg.BacklogBytes != 128<<20 {
+			t.Errorf("%q: warm-up %v, backlog %d", args, cfg.WarmupLimit, cfg.BacklogBytes)
 		}
 	}
 }
 
 func TestParse_ListsAndSettings(t *testing.T) {
-	cfg, err := parse([]string{"--workloads", "raw,publish", "--sizes", "10,20", "--set", "shards=2,io_backend=pread,metrics_enabled=false", "--out", "x"}, io.Discard)
+	cfg, err := parse([]string{"--rows", "single-1k,disk-1k", "--set", "shards=2,io_backend=pread,metrics_enabled=false", "--out", "x"}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(cfg.Workloads, []string{"raw", "publish"}) || !slices.Equal(cfg.Sizes, []int{10, 20}) || cfg.Out != "x" {
+	if !slices.Equal(cfg.Rows, []string{"single-1k", "disk-1k"}) || cfg.Out != "x" {
 		t.Errorf("got %+v", cfg)
 	}
-	if want := map[string]any{"shards": int64(2), "io_backend": "pread", "metrics_enabled": false}; !maps.Equal(cfg.Broker, want) {
-		t.Errorf("settings %v, want %v", cfg.Broker, want)
+	if want := map[string]any{"shards": int64(2), "io_backend": "pread", "metrics_enabled": false}; !maps.Equal(cfg.MortardSettings, want) {
+		t.Errorf("settings %v, want %v", cfg.MortardSettings, want)
 	}
 }
 
 func TestParse_PeersByNameAndBySystem(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                      "",
-		"redis":                 "redis-always,redis-everysec",
-		"rabbitmq,redis-always": "redis-always,rabbitmq,rabbitmq-3",
-		"nats-r3-always":        "nats-r3-always",
+		"":                 "",
+		"rocketmq":         "rocketmq-async,rocketmq-sync",
+		"nats,kafka-flush": "nats,kafka-flush",
 	} {
 		cfg, err := parse([]string{"--peers=" + text}, io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(names(cfg.Peers), ","); got != want {
+		if got := strings.Join(cfg.Peers, ","); got != want {
 			t.Errorf("--peers=%s chooses %s, want %s", text, got, want)
 		}
 	}
 	cfg, err := parse([]string{"--peers", "all", "--rounds", "7"}, io.Discard)
-	if err != nil || len(cfg.Peers) != len(peers.All()) || cfg.Rounds != 7 || !slices.Equal(cfg.OtherSizes, []int{1024}) {
+	if err != nil || len(cfg.Peers) != len(bench.VersusPeers()) || cfg.Rounds != 7 {
 		t.Errorf("got %+v, %v", cfg, err)
 	}
 }
 
-func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
-	for _, tt := range []struct {
-		args           string
-		versus, others bool
-		java, required string
-	}{
-		{"", true, false, "", ""},
-		{"--systems all --peers kafka-flush", true, false, "kafka-flush", "kafka-flush"},
-		{"--quick --peers rocketmq-sync", true, false, "rocketmq-sync", "rocketmq-sync"},
-		{"--peers none --rows idle-memory", true, false, "", ""},
-		{"--systems mortard,kafka", true, false, "kafka", "mortard,kafka"},
-		{"--peers all", true, true, "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls", ""},
-		{"--peers kafka,nats", true, true, "kafka,kafka-flush,kafka-java,kafka-tls", "kafka,kafka-flush,kafka-tls"},
-		{"--peers nats", false, true, "", ""},
-		{"--peers none --sizes 100", false, true, "", ""},
-		{"--peers none --workloads alone", false, true, "", ""},
+func TestParse_SelectsSystems(t *testing.T) {
+	for _, tt := range []struct{ args, peers, required string }{
+		{"", "", ""},
+		{"--systems all --peers kafka-flush", "kafka-flush", "kafka-flush"},
+		{"--quick --peers rocketmq-sync", "rocketmq-sync", "rocketmq-sync"},
+		{"--peers none --rows idle-memory", "", ""},
+		{"--systems mortard,kafka", "kafka", "mortard,kafka"},
+		{"--peers all", "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls,nats", ""},
+		{"--peers kafka,nats", "kafka,kafka-flush,kafka-java,kafka-tls,nats", "kafka,kafka-flush,kafka-tls,nats"},
 	} {
 		cfg, err := parse(strings.Fields(tt.args), io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
-		java := slices.DeleteFunc(bench.VersusPeers(),
-			func(p string) bool { return !slices.Contains(slices.Concat(cfg.Versus.Systems, cfg.Versus.Peers), p) })
-		if slices.Contains(cfg.Workloads, bench.Versus) != tt.versus ||
-			slices.Contains(cfg.Workloads, "publish") != tt.others ||
-			strings.Join(java, ",") != tt.java || strings.Join(cfg.Versus.Required, ",") != tt.required {
-			t.Errorf("%q: workloads %v, Java brokers %v, required %v", tt.args, cfg.Workloads, java, cfg.Versus.Required)
+		peers := slices.DeleteFunc(bench.VersusPeers(),
+			func(p string) bool { return !slices.Contains(slices.Concat(cfg.Systems, cfg.Peers), p) })
+		if strings.Join(peers, ",") != tt.peers || strings.Join(cfg.Required, ",") != tt.required {
+			t.Errorf("%q: peers %v, required %v", tt.args, peers, cfg.Required)
 		}
 	}
 }
 
-func TestParse_JobsRunOnlyByName(t *testing.T) {
-	for args, want := range map[string]string{
-		"":                                    "versus",
-		"--rows jobs":                         "jobs",
-		"--rows jobs --peers nats":            "jobs",
-		"--rows jobs,publish-1k --peers nats": "versus,jobs",
-	} {
-		cfg, err := parse(strings.Fields(args), io.Discard)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := strings.Join(cfg.Workloads, ","), check(*cfg); got != want || err != nil {
-			t.Errorf("%q selects %s, want %s: %v", args, got, want, err)
-		}
+func TestParse_JobsStandsForTheRowsOfAWorkQueue(t *testing.T) {
+	cfg, err := parse(strings.Fields("--rows jobs --peers nats --rounds 3 --duration 1s --warmup 500ms"), io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"jobs-flow", "jobs-backlog", "jobs-start"}
+	if err := check(*cfg); err != nil || !slices.Equal(cfg.Rows, want) || cfg.LeadIn != 500*time.Millisecond {
+		t.Errorf("got %+v and %v", cfg, err)
 	}
 }
 
@@ -121,12 +104,10 @@ func TestStatusLine_ShowsTheLastLineOnly(t *testing.T) {
 
 func TestParse_RefusesNonsense(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
-		{"--sizes 1KiB", "not a number"},
 		{"--set shards", "key=value"},
 		{"extra", "unexpected argument"},
-		{"--rows jobs --peers kafka", "use --peers nats"},
 		{"--peers pulsar", "unknown peer"},
-		{"--peers kafka --workloads publish", "add it to --workloads"},
+		{"--duration 0", "use more than 0"},
 	} {
 		if _, err := parse(strings.Fields(tt.args), io.Discard); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.args, err)
@@ -175,17 +156,17 @@ func TestParse_TailStandsForTheRowsOfTheLongRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{"tail-1000", "tail-10000", "tail-cluster-1000", "tail-cluster-10000", "publish-1k"}
-	if err := check(*cfg); err != nil || !slices.Equal(cfg.Versus.Rows, want) {
-		t.Errorf("got the rows %v and %v", cfg.Versus.Rows, err)
+	if err := check(*cfg); err != nil || !slices.Equal(cfg.Rows, want) {
+		t.Errorf("got the rows %v and %v", cfg.Rows, err)
 	}
 }
 
-func TestRun_ListNamesEveryRowAndWorkload(t *testing.T) {
+func TestRun_ListNamesEveryRowAndSystem(t *testing.T) {
 	var list strings.Builder
 	if err := run(t.Context(), []string{"--list"}, &list, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range slices.Concat(bench.VersusRows(), bench.Workloads) {
+	for _, name := range slices.Concat(bench.VersusRows(), bench.VersusSystems()) {
 		if !slices.Contains(strings.Fields(list.String()), name) {
 			t.Errorf("%s is missing", name)
 		}
@@ -193,8 +174,8 @@ func TestRun_ListNamesEveryRowAndWorkload(t *testing.T) {
 }
 
 func TestChooseRows_ExpandsPatternsAndKeepsUnknownNames(t *testing.T) {
-	want := []string{"fault-leader-pause", "fault-follower-pause", "none-*", "[", "jobs"}
-	if got := chooseRows("fault-*-pause,none-*,[,jobs"); !slices.Equal(got, want) {
+	want := []string{"fault-leader-pause", "fault-follower-pause", "none-*", "["}
+	if got := chooseRows("fault-*-pause,none-*,["); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}
 	if got, want := chooseRows("faults"), chooseRows("fault-*"); !slices.Equal(got, want) {

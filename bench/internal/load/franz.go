@@ -1,7 +1,6 @@
 package load
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -183,12 +182,12 @@ func (f franz) Delete(ctx context.Context, t Topic) error {
 
 func (f franz) producer(_ context.Context, job Job, n int, o *outcomes) (producer, error) {
 	linger := time.Duration(0)
-	if job.Kind == Publish && job.Window == 0 {
+	if job.Kind == Publish {
 		linger = franzLinger
 	}
 	opts := []kgo.Opt{kgo.DefaultProduceTopic(job.Topic.Name), kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(linger),
-		kgo.MaxBufferedRecords(cmp.Or(job.Window, max(1, franzWindowBytes/job.Size)))}
+		kgo.MaxBufferedRecords(max(1, franzWindowBytes/job.Size))}
 	if job.Producers > 1 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.BasicConsistentPartitioner(
 			func(string) func(*kgo.Record, int) int {

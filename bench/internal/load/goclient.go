@@ -24,10 +24,6 @@ type GoOptions struct {
 	// Dial, if set, opens every connection.
 	Dial DialFunc
 	TLS  *tls.Config
-	// Shared, if set, is used by all producers and consumers instead of a client for each.
-	Shared *client.Client
-	// Consumer, if set, replaces the options that a job's consumers would get.
-	Consumer *client.ConsumerOptions
 }
 
 // NewGo returns a Client that uses MortarMQ's Go client. Options that a job does not set have their defaults.
@@ -36,9 +32,6 @@ func NewGo(o GoOptions) Library { return Library{goClient(o)} }
 type goClient GoOptions
 
 func (g goClient) dial(ctx context.Context) (*client.Client, error) {
-	if g.Shared != nil {
-		return g.Shared, nil
-	}
 	var opts []client.Option
 	if g.Dial != nil {
 		opts = append(opts, client.WithDialer(g.Dial))
@@ -49,19 +42,12 @@ func (g goClient) dial(ctx context.Context) (*client.Client, error) {
 	return client.Dial(ctx, g.Addr, opts...)
 }
 
-// release closes a client from dial. Its errors have shown while it was used.
-func (g goClient) release(c *client.Client) {
-	if c != g.Shared {
-		_ = c.Close()
-	}
-}
-
 func (g goClient) Create(ctx context.Context, t Topic) error {
 	c, err := g.dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer g.release(c)
+	defer c.Close()
 	opts := client.DeclareOptions{Partitions: uint16(t.Partitions)}
 	if t.Retention > 0 {
 		opts.Settings = RetentionSettings(t.Retention)
@@ -80,7 +66,7 @@ func (g goClient) Delete(ctx context.Context, t Topic) error {
 	if err != nil {
 		return err
 	}
-	defer g.release(c)
+	defer c.Close()
 	return c.DeleteTopic(ctx, t.Name)
 }
 
@@ -91,10 +77,7 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	}
 	var opts client.ProducerOptions
 	if job.Window > 0 {
-		opts.BatchWindow = job.Window / job.Topic.Partitions
-	}
-	if job.Compression == "zstd" {
-		opts.Compression = client.CompressionZstd
+		opts.MaxInFlight = job.Window / job.Topic.Partitions
 	}
 	if job.Producers > 1 {
 		opts.Route = func(_ []byte, partitions uint16) uint16 { return uint16(n % int(partitions)) }
@@ -108,10 +91,9 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	}
 	p, err := c.NewProducer(ctx, job.Topic.Name, opts)
 	if err != nil {
-		g.release(c)
-		return nil, err
+		return nil, errors.Join(err, c.Close())
 	}
-	each := &goProducer{release: func() { g.release(c) }, p: p,
+	each := &goProducer{c: c, p: p,
 		done: func(_ client.Result, err error) { o.add(1, err) }}
 	if g.Batches {
 		return &batchProducer{goProducer: each, done: func(r client.BatchResult, err error) { o.add(r.Len(), err) }}, nil
@@ -120,9 +102,9 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 }
 
 type goProducer struct {
-	release func()
-	p       *client.Producer
-	done    func(client.Result, error)
+	c    *client.Client
+	p    *client.Producer
+	done func(client.Result, error)
 }
 
 func (g *goProducer) send(ctx context.Context, chunk []message, responded func()) error {
@@ -143,7 +125,8 @@ func (g *goProducer) sendOne(ctx context.Context, m message) error {
 
 func (g *goProducer) flush(ctx context.Context) error { return g.p.Flush(ctx) }
 
-func (g *goProducer) close() { g.release() }
+// close ignores errors, which have shown while the client was used.
+func (g *goProducer) close() { _ = g.c.Close() }
 
 type batchProducer struct {
 	*goProducer
@@ -166,10 +149,13 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 	if err != nil {
 		return err
 	}
-	defer g.release(c)
+	defer c.Close()
 	var opts client.ConsumerOptions
-	if g.Consumer != nil {
-		opts = *g.Consumer
+	if job.Workers > 0 {
+		if _, err := c.DeclareGroup(ctx, job.Topic.Name, job.Group, client.GroupOptions{Shared: true}); err != nil {
+			return err
+		}
+		opts.Concurrency = WorkerHandlers
 	} else if job.Kind == Drain || job.Rate > 10_000 {
 		opts.CreditCount, opts.CreditBytes, opts.CumulativeAcks = drainCreditCount, drainCreditBytes, !g.Batches
 	}
@@ -177,6 +163,9 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 	k, err := c.NewConsumer(ctx, job.Topic.Name, job.Group, opts)
 	if err != nil {
 		return err
+	}
+	if job.Workers > 0 { // a work queue assigns no partitions
+		s.assigned()
 	}
 	if g.Batches {
 		err = k.RunBatch(ctx, func(_ context.Context, b *client.Batch) error {

@@ -60,7 +60,7 @@ type adapter interface {
 	Delete(ctx context.Context, t Topic) error
 	// producer connects the nth producer of the job.
 	producer(ctx context.Context, job Job, n int, o *outcomes) (producer, error)
-	// consume is a member of the job's group until ctx ends, and then leaves it.
+	// consume is a member of the job's group until ctx ends, and then leaves it. A worker may call s concurrently.
 	consume(ctx context.Context, job Job, s sink) error
 }
 
@@ -80,7 +80,7 @@ func (l Library) Create(ctx context.Context, t Topic) error {
 
 // Run implements Client.
 func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
-	ctx, cancel := Watch(ctx, progress)
+	ctx, cancel := watch(ctx, progress)
 	defer cancel()
 	before := progress.Load()
 	if _, isFloor := l.adapter.(floorClient); isFloor && job.Kind == Deliver {
@@ -107,8 +107,8 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res
 	return res, err
 }
 
-// Watch returns a context that ends, with that as its cause, when progress has not changed for a minute.
-func Watch(ctx context.Context, progress *atomic.Uint64) (context.Context, context.CancelFunc) {
+// watch returns a context that ends, with that as its cause, when progress has not changed for a minute.
+func watch(ctx context.Context, progress *atomic.Uint64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		for seen, since := progress.Load(), time.Now(); time.Since(since) < patience; {
@@ -208,7 +208,7 @@ func (l Library) drain(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	defer stop()
 	var res Result
 	var began atomic.Pointer[time.Time]
-	err := l.consume(reading, job, sink{
+	err := l.consumeAsGroup(reading, job, sink{
 		assigned: func() { began.CompareAndSwap(nil, new(time.Now())) },
 		value: func([]byte) {
 			res.Total++
@@ -238,7 +238,7 @@ func (l Library) withGroups(ctx context.Context, job Job, arrived func(group int
 	for i := range job.groups() {
 		own := job
 		own.Group = fmt.Sprint(job.Group, "-", i)
-		all.Go(func() error { return l.consume(reading, own, sink{func() {}, func(v []byte) { arrived(i, v) }}) })
+		all.Go(func() error { return l.consumeAsGroup(reading, own, sink{func() {}, func(v []byte) { arrived(i, v) }}) })
 	}
 	all.Go(func() error {
 		err := fn(ctx)
@@ -248,39 +248,4 @@ func (l Library) withGroups(ctx context.Context, job Job, arrived func(group int
 		return err
 	})
 	return all.Wait()
-}
-
-func (l Library) stream(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
-	s, err := l.Open(ctx, job)
-	if err != nil {
-		return res, err
-	}
-	defer s.Close()
-	received := make([]struct {
-		atomic.Uint64
-		_ [56]byte // a cache line each
-	}, job.groups())
-	// within reports whether the groups lag by at most so many messages on average.
-	within := func(lag uint64) bool {
-		var sum uint64
-		for i := range received {
-			sum += received[i].Load()
-		}
-		progress.Add(sum - res.Messages)
-		res.Messages = sum
-		return sum/uint64(len(received))+lag >= s.Completed()
-	}
-	began := time.Now()
-	err = l.withGroups(ctx, job, func(i int, _ []byte) { received[i].Add(1) }, func(ctx context.Context) error {
-		err := s.Run(0, func() bool {
-			return poll(ctx, func() bool { return within(job.Count) }) == nil &&
-				(time.Since(began) < job.Duration || s.Completed() == 0)
-		})
-		if err != nil {
-			return err
-		}
-		return poll(ctx, func() bool { return within(0) })
-	})
-	res.Elapsed = time.Since(began)
-	return res, err
 }

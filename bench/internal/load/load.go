@@ -22,8 +22,7 @@ const (
 	// Paced sends Job.Rate messages per second for Job.Duration. Latency starts when a message was due and ends at
 	// the broker's response.
 	Paced Kind = "paced"
-	// Stream sends at full speed to Job.Groups for Job.Duration, but stays within Job.Count messages of their mean
-	// position. It counts deliveries.
+	// Stream sends at full speed for Job.Duration while a group consumes. The time runs until the last delivery.
 	Stream Kind = "stream"
 	// Deliver is Paced with Job.Groups. It counts deliveries, and latency ends when a consumer has the message.
 	Deliver Kind = "deliver"
@@ -63,18 +62,17 @@ type Job struct {
 	// Producers and Groups are 1 by default, and each has its own client. Each of several producers writes to one
 	// partition.
 	Producers, Groups int
-	// Window, if set, is the number of messages in flight, and turns lingering off.
+	// Window, if set, is the number of messages in flight. Only the Go client and NATS apply it.
 	Window int
-	// Compression is "zstd", or for the Java client any of Kafka's codecs. franz-go ignores it.
+	// Compression is one of Kafka's codecs. Only the Java producer applies it.
 	Compression string
-	// Values, if set, is cut into values, which are otherwise random bytes.
-	Values []byte
-	// Key, if set, appends the key of the nth message. It needs a single producer.
-	Key func(dst []byte, n uint64) []byte
+	// Workers, if set, makes each group a work queue with so many workers. Each has a connection of its own and
+	// WorkerHandlers handlers. Only the Go client and NATS have them.
+	Workers int
 	// Failover prepares a Deliver job with one producer, one group and no keys for a change of leader: only the first
 	// delivery of each message counts.
 	Failover bool
-	// Meter, if set, runs the timed part of a Publish, Single, Paced or Deliver job, so that it can measure that part
+	// Meter, if set, runs the timed part of any job but a Drain or Transact, so that it can measure that part
 	// without connection setup and lead-in.
 	Meter func(timed func() error) error
 }

@@ -22,24 +22,20 @@ const (
 	windowChunk = 64
 )
 
-// source yields a job's messages. Its copies are independent unless the job has a Key function.
+// source yields a job's messages. Its copies are independent.
 type source struct {
 	messages []message
 	taken    uint64
 	chunk    int
-	key      func(dst []byte, n uint64) []byte
 }
 
 func newSource(job Job) *source {
-	s := &source{messages: make([]message, keyCount), chunk: min(max(1, chunkBytes/job.Size), chunkCount), key: job.Key}
+	s := &source{messages: make([]message, keyCount), chunk: min(max(1, chunkBytes/job.Size), chunkCount)}
 	if job.Window > 0 {
 		s.chunk = min(s.chunk, windowChunk)
 	}
-	data := job.Values
-	if data == nil {
-		data = make([]byte, max(job.Size, 2*chunkBytes))
-		_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
-	}
+	data := make([]byte, max(job.Size, 2*chunkBytes))
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
 	for i := range s.messages {
 		s.messages[i].value = data[i%(len(data)/job.Size)*job.Size:][:job.Size]
 		if job.Keyed {
@@ -53,14 +49,6 @@ func newSource(job Job) *source {
 func (s *source) take(limit uint64) []message {
 	chunk := s.messages[s.taken%keyCount:]
 	chunk = chunk[:min(uint64(min(s.chunk, len(chunk))), limit)]
-	if s.key != nil {
-		keys := make([]byte, 0, 16*len(chunk))
-		for i := range chunk {
-			start := len(keys)
-			keys = s.key(keys, s.taken+uint64(i))
-			chunk[i].key = keys[start:]
-		}
-	}
 	s.taken += uint64(len(chunk))
 	return chunk
 }
@@ -167,9 +155,6 @@ func (s *Sender) Completed() uint64 { return s.o.acked.Load() }
 
 // Latency has a sample of the times until a response. It must not be used during Run.
 func (s *Sender) Latency() *hdrhistogram.Histogram { return s.o.latency }
-
-// Retries is 0, because the libraries do not report theirs.
-func (s *Sender) Retries() uint64 { return 0 }
 
 // Close disconnects the producer. Run has reported what failed.
 func (s *Sender) Close() error {

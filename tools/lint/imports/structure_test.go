@@ -109,7 +109,7 @@ const public = `
 	engine/shard engine/shard/dedupsnap engine/shard/fairqueue engine/shard/incarnation engine/shard/producer
 	engine/shard/split engine/shard/trim
 
-	bench bench/compare bench/peers
+	bench
 
 	tests/broker/groups tests/cluster tests/faults/crash tests/faults/history tests/faults/history/check tests/faults/sim
 	tests/harness tests/harness/cgrouptest tests/harness/epochs tests/harness/fakebroker tests/harness/jvm

@@ -1,0 +1,109 @@
+package bench
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+)
+
+// column is one column of the table.
+type column struct {
+	name  string
+	value func(*Sample) float64
+}
+
+var columns = []column{
+	{"msgs/s", msgsPerSec},
+	{"MB/s", mbPerSec},
+	{"p50 us", p50}, {"p99 us", p99}, {"p99.9 us", p999}, {"max us", pMax},
+	{"CPU s/M", cpu},
+	{"RSS MB", rss},
+}
+
+// sheet is one table of a report.
+type sheet struct {
+	title   string
+	columns []string
+	rows    [][]string
+}
+
+func mainSheet(list []*group) sheet {
+	s := sheet{title: "Results", columns: []string{"row", "system"}}
+	for _, c := range columns {
+		s.columns = append(s.columns, c.name)
+	}
+	for _, g := range list {
+		cells := []string{g.row, g.system}
+		for _, c := range columns {
+			cells = append(cells, g.spread(c.value).String())
+		}
+		s.rows = append(s.rows, cells)
+	}
+	return s
+}
+
+// detailSheet has the figures that only some rows have.
+func detailSheet(list []*group) sheet {
+	s := sheet{title: "Other measurements", columns: []string{"row", "system", "what", "value"}}
+	for _, g := range list {
+		for _, k := range slices.Sorted(maps.Keys(g.samples[0].Values)) {
+			s.rows = append(s.rows, []string{g.row, g.system, k, g.spread(value(k)).String()})
+		}
+	}
+	return s
+}
+
+// perMessageSheet has the broker's own counters.
+func perMessageSheet(list []*group) sheet {
+	s := sheet{title: "mortard, per message", columns: []string{"row", "system"}}
+	var names []string
+	for _, g := range list {
+		for k := range g.samples[0].PerMessage {
+			if !slices.Contains(names, k) {
+				names = append(names, k)
+			}
+		}
+	}
+	slices.Sort(names)
+	s.columns = append(s.columns, names...)
+	for _, g := range list {
+		if len(g.samples[0].PerMessage) == 0 {
+			continue
+		}
+		cells := []string{g.row, g.system}
+		for _, k := range names {
+			cells = append(cells, perMessage(g.spread(func(s *Sample) float64 { return s.PerMessage[k] }).median))
+		}
+		s.rows = append(s.rows, cells)
+	}
+	return s
+}
+
+// perMessage prints a figure that may be far below 1.
+func perMessage(v float64) string {
+	if v != 0 && v < 0.01 {
+		return fmt.Sprintf("%.2g", v)
+	}
+	return num(v)
+}
+
+func writeSheets(w io.Writer, all []sheet) error {
+	for i, s := range all {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		fmt.Fprintln(w, s.title)
+		tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		fmt.Fprintln(tw, strings.Join(s.columns, "\t"))
+		for _, cells := range s.rows {
+			fmt.Fprintln(tw, strings.Join(cells, "\t"))
+		}
+		if err := tw.Flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
