@@ -90,7 +90,7 @@ Flag values:
   time       2026-01-31T12:00:00Z; an age such as 90m; 2026-01-31 or '2026-01-31 12:00' in local time
 
 Token files (up to 1 MiB) and PEM files (up to 16 MiB) may be UTF-8, or UTF-16 with a byte order
-mark. A token file holds only the token; white space around it is ignored.` + exit.Help(exitMeanings),
+mark. White space and # comment lines around the token are ignored.` + exit.Help(exitMeanings),
 		Example: `  mortarmq topics create orders
   mortarmq pub orders 'first order'
   mortarmq sub orders --group billing --exit-empty`,

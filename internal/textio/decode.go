@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
@@ -51,7 +52,14 @@ func Decode(raw []byte) ([]byte, error) {
 }
 
 // DecodeSecret returns a token or password as NewReader does, without surrounding white space. It may be binary.
+// Comment lines, which start with "#", may accompany a secret of one line.
 func DecodeSecret(raw []byte) (string, error) {
 	text, err := io.ReadAll(NewReader(bytes.NewReader(raw)))
+	lines := slices.DeleteFunc(slices.Collect(bytes.Lines(text)), func(line []byte) bool {
+		return Blank(line) || bytes.TrimSpace(line)[0] == '#'
+	})
+	if len(lines) == 1 && IsText(text) {
+		text = lines[0]
+	}
 	return string(bytes.TrimSpace(text)), err
 }

@@ -97,6 +97,7 @@ func TestDecodeSecret(t *testing.T) {
 	for raw, want := range map[string]string{
 		"": "", "s3cret\r\n\r\n": "s3cret", "#s3cret\n": "#s3cret", " s3cret \n": "s3cret", utf8BOM + "s3cret\n": "s3cret",
 		le(utf8BOM + "s3cret\r\n"): "s3cret", "\x80\x00\r\n\x81\n": "\x80\x00\r\n\x81",
+		"# team a\r\ns3cret\r\n\r\n# old\r\n": "s3cret", "one\ntwo\n": "one\ntwo", "\x80\n#\x81": "\x80\n#\x81",
 	} {
 		if got, err := DecodeSecret([]byte(raw)); got != want || err != nil {
 			t.Errorf("%q: %q, %v", raw, got, err)
