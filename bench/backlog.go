@@ -9,19 +9,19 @@ import (
 )
 
 // fill publishes so many bytes to the topic of job, for at most limit unless that is 0, and sets job.Count.
-func (e *entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit time.Duration) error {
-	res, err := e.client.Run(ctx, load.Job{Kind: load.Publish, Topic: job.Topic, Size: job.Size,
+func (e *Entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit time.Duration) error {
+	res, err := e.Client.Run(ctx, load.Job{Kind: load.Publish, Topic: job.Topic, Size: job.Size,
 		Count: uint64(max(1, bytes/int64(job.Size))), Duration: limit}, new(atomic.Uint64))
 	job.Count = res.Total
 	if err != nil {
 		return err
 	}
-	return e.host.settle()
+	return e.Server.Settle()
 }
 
 // cacheBacklog stores the entrant's backlog unless it has one, and reads it into the page cache. A kernel may have
 // reclaimed it since the last round.
-func (e *entrant) cacheBacklog(ctx context.Context) error {
+func (e *Entrant) cacheBacklog(ctx context.Context) error {
 	if e.kept == nil {
 		if err := e.storeBacklog(ctx); err != nil {
 			return err
@@ -30,16 +30,16 @@ func (e *entrant) cacheBacklog(ctx context.Context) error {
 	return e.readBacklog(ctx)
 }
 
-func (e *entrant) readBacklog(ctx context.Context) error {
+func (e *Entrant) readBacklog(ctx context.Context) error {
 	job := *e.kept
-	job.Group = e.newName()
-	_, err := e.client.Run(ctx, job, new(atomic.Uint64))
+	job.Group = e.NewName()
+	_, err := e.Client.Run(ctx, job, new(atomic.Uint64))
 	return err
 }
 
 // storeBacklog stores the entrant's backlog. mortard's first read of it bypasses the page cache, and is done here.
-func (e *entrant) storeBacklog(ctx context.Context) error {
-	e.kept = e.host.backlogs[e.row.name]
+func (e *Entrant) storeBacklog(ctx context.Context) error {
+	e.kept = e.Server.backlogs[e.Row.Name]
 	if e.kept != nil {
 		return nil
 	}
@@ -48,17 +48,17 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 		return err
 	}
 	e.kept = &job
-	if e.row.nodes > 1 {
-		e.host.backlogs[e.row.name] = e.kept
+	if e.Row.Nodes > 1 {
+		e.Server.backlogs[e.Row.Name] = e.kept
 	}
-	bytes := e.settings.BacklogBytes
-	if job.Size < kib {
+	bytes := e.Settings.BacklogBytes
+	if job.Size < KiB {
 		bytes /= 2
 	}
-	if e.host.runs(rocketProgram) || e.row.remote {
+	if e.Server.Runs(RocketMQProgram) || e.Row.remote {
 		bytes /= 4
 	}
-	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.host.isJava() {
+	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.Server.IsJava() {
 		return err
 	}
 	return e.readBacklog(ctx)
@@ -66,21 +66,21 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 
 // cachedBacklog reads a backlog that has been read before. A slow broker's single pass may exceed the duration. The
 // measurement is repeated if the kernel had reclaimed more than a hundredth of the backlog.
-func cachedBacklog(ctx context.Context, e *entrant, s *Sample) error {
+func cachedBacklog(ctx context.Context, e *Entrant, s *Sample) error {
 	if e.kept == nil {
 		if err := e.cacheBacklog(ctx); err != nil {
 			return err
 		}
 	}
-	least := e.length / 2
+	least := e.Length / 2
 	if e.profiles != nil {
 		least = e.loadTime()
 	}
-	before, beforeErr := e.host.readBytes()
+	before, beforeErr := e.Server.ReadBytes()
 	if err := e.measure(ctx, s, *e.kept, least); err != nil {
 		return err
 	}
-	after, afterErr := e.host.readBytes()
+	after, afterErr := e.Server.ReadBytes()
 	if beforeErr == nil && afterErr == nil && after-before <= int64(e.kept.Count)*int64(e.kept.Size)/100 {
 		return nil
 	}
@@ -89,16 +89,16 @@ func cachedBacklog(ctx context.Context, e *entrant, s *Sample) error {
 
 func halfBacklog(s *Settings) int64 { return s.BacklogBytes / 2 }
 
-func beyondMemory(*Settings) int64 { return memoryBytes() * 9 / 8 }
+func beyondMemory(*Settings) int64 { return MemoryBytes() * 9 / 8 }
 
 // firstRead reads a backlog that has just been written.
-func firstRead(volume func(*Settings) int64) trialFunc {
-	return func(ctx context.Context, e *entrant, s *Sample) error {
-		bytes := volume(&e.settings)
+func firstRead(volume func(*Settings) int64) TrialFunc {
+	return func(ctx context.Context, e *Entrant, s *Sample) error {
+		bytes := volume(&e.Settings)
 		if err := e.needSpace(bytes); err != nil {
 			return err
 		}
-		return e.withJob(ctx, func(job load.Job) error {
+		return e.WithJob(ctx, func(job load.Job) error {
 			if err := e.fill(ctx, &job, bytes, 0); err != nil {
 				return err
 			}

@@ -18,26 +18,26 @@ type utilization struct {
 
 // diskRate returns the floor's rate in MB/s: in the same row if possible, since a disk's speed drifts. It returns 0 if
 // the run has none.
-func diskRate(list []*group, r *row) float64 {
-	if g := cmp.Or(find(list, r.name, floorName), find(list, largeRow, floorName)); g != nil {
-		return g.spread(mbPerSec).median
+func diskRate(list []*Group, r *Row) float64 {
+	if g := cmp.Or(Find(list, r.Name, Floor), Find(list, LargeRow, Floor)); g != nil {
+		return g.Spread(MBPerSec).Median
 	}
 	return 0
 }
 
-func utilizationOf(r *row, g *group, diskRate float64) utilization {
-	median := func(f func(*Sample) float64) float64 { return g.spread(f).median }
+func utilizationOf(r *Row, g *Group, diskRate float64) utilization {
+	median := func(f func(*Sample) float64) float64 { return g.Spread(f).Median }
 	cpus := func(seconds func(*CPUSplit) float64) float64 {
 		return median(func(s *Sample) float64 { return seconds(s.CPU) / s.Seconds })
 	}
 	return utilization{
-		disk:      median(value(writtenKey)) / diskRate,
-		cpus:      median(func(s *Sample) float64 { return 1 - s.CPU.idlePercent()/100 }),
-		thread:    median(value(busiestKey)),
+		disk:      median(Value(WrittenKey)) / diskRate,
+		cpus:      median(func(s *Sample) float64 { return 1 - s.CPU.IdlePercent()/100 }),
+		thread:    median(Value(BusiestKey)),
 		server:    cpus(func(c *CPUSplit) float64 { return c.BrokerUser + c.BrokerSystem }),
 		generator: cpus(func(c *CPUSplit) float64 { return c.GeneratorUser + c.GeneratorSystem }),
 		others:    cpus(func(c *CPUSplit) float64 { return c.Other + c.Stolen }),
-		producers: max(1, r.job.Producers),
+		producers: max(1, r.Job.Producers),
 	}
 }
 

@@ -2,37 +2,37 @@ package bench
 
 import "cmp"
 
-// program is what a broker's processes run.
-type program int
+// Program is what a broker's processes run.
+type Program int
 
 // The programs.
 const (
-	mortardProgram program = iota
-	// baseProgram is the mortard of Options.Base, and modelProgram that of Options.Model.
-	baseProgram
-	modelProgram
-	floorProgram
-	kafkaProgram
-	rocketProgram
-	natsProgram
+	MortardProgram Program = iota
+	// BaseProgram is the mortard of Options.Base, and ModelProgram that of Options.Model.
+	BaseProgram
+	ModelProgram
+	FloorProgram
+	KafkaProgram
+	RocketMQProgram
+	NATSProgram
 )
 
-// broker is a program with its settings.
-type broker struct {
-	name    string
-	program program
-	// settings are those in which a mortard differs from its defaults.
-	settings map[string]any
-	// tls makes a mortard's client port require TLS.
-	tls bool
-	// inMemory keeps the data in tmpfsDir.
-	inMemory bool
-	// flush makes RocketMQ flush before it responds.
-	flush bool
+// Broker is a program with its settings.
+type Broker struct {
+	Name    string
+	Program Program
+	// Settings are those in which a mortard differs from its defaults.
+	Settings map[string]any
+	// TLS makes a mortard's client port require TLS.
+	TLS bool
+	// InMemory keeps the data in TmpfsDir.
+	InMemory bool
+	// Flush makes RocketMQ flush before it responds.
+	Flush bool
 }
 
-// tmpfsDir is a file system in memory.
-const tmpfsDir = "/dev/shm"
+// TmpfsDir is a file system in memory.
+const TmpfsDir = "/dev/shm"
 
 // Options apply to all hosts of a run.
 type Options struct {
@@ -52,16 +52,16 @@ type Options struct {
 	DiskMiB int
 }
 
-// heap returns the heap of each Java broker in MiB.
-func (o *Options) heap() int {
-	return cmp.Or(o.HeapMiB, min(max(int(memoryBytes()>>20)/12, 1<<10), 6<<10))
+// Heap returns the heap of each Java broker in MiB.
+func (o *Options) Heap() int {
+	return cmp.Or(o.HeapMiB, min(max(int(MemoryBytes()>>20)/12, 1<<10), 6<<10))
 }
 
-func (o *Options) binary(p program) string {
+func (o *Options) binary(p Program) string {
 	switch p {
-	case baseProgram:
+	case BaseProgram:
 		return o.Base
-	case modelProgram:
+	case ModelProgram:
 		return o.Model
 	default:
 		return o.Mortard

@@ -17,8 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-// bulkRole is the role of the child that calls runBulkClient. Its argument is a bulkSpec in JSON.
-const bulkRole = "bulk"
+// BulkRole is the role of the child that calls RunBulkClient. Its argument is a bulkSpec in JSON.
+const BulkRole = "bulk"
 
 // bulkSpec describes a client that publishes or consumes messages of 1 KiB at full speed.
 type bulkSpec struct {
@@ -35,11 +35,11 @@ type bulkSpec struct {
 }
 
 // bulkSpecOf returns a producer that uses the same library as the entrant.
-func bulkSpecOf(e *entrant, topic load.Topic) bulkSpec {
-	if e.system.name == mortardName || e.system.name == releaseName {
-		return bulkSpec{Addr: e.host.addr, Topic: topic}
+func bulkSpecOf(e *Entrant, topic load.Topic) bulkSpec {
+	if e.System.Name == Mortard || e.System.Name == Base {
+		return bulkSpec{Addr: e.Server.Addr, Topic: topic}
 	}
-	return bulkSpec{Addr: e.host.kafkaAddr, Kafka: true, Topic: topic}
+	return bulkSpec{Addr: e.Server.KafkaAddr, Kafka: true, Topic: topic}
 }
 
 // open returns the client's loop, and a function that counts its completed messages.
@@ -57,7 +57,7 @@ func (b *bulkSpec) open(ctx context.Context) (run func() error, completed func()
 		var received atomic.Uint64
 		return func() error { return b.consume(ctx, library, &received) }, received.Load, nil
 	}
-	sender, err := library.Open(ctx, load.Job{Kind: load.Publish, Topic: b.Topic, Size: kib})
+	sender, err := library.Open(ctx, load.Job{Kind: load.Publish, Topic: b.Topic, Size: KiB})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,10 +75,10 @@ func (b *bulkSpec) consume(ctx context.Context, library load.Library, received *
 	}
 }
 
-// runBulkClient is the child's side of bulkProcess. It prints its count of messages when it is ready. The first line
+// RunBulkClient is the child's side of bulkProcess. It prints its count of messages when it is ready. The first line
 // of input starts the load, each later one asks for the count, and the end of the input ends the load.
-func runBulkClient(specJSON string) error {
-	debug.SetGCPercent(clientGCPercent)
+func RunBulkClient(specJSON string) error {
+	debug.SetGCPercent(ClientGCPercent)
 	var spec bulkSpec
 	if err := json.Unmarshal([]byte(specJSON), &spec); err != nil {
 		return err
@@ -138,7 +138,7 @@ func startBulkProcess(ctx context.Context, spec bulkSpec) (*bulkProcess, error) 
 	if err != nil {
 		return nil, err
 	}
-	cmd, err := child.Command(ctx, bulkRole, string(specJSON))
+	cmd, err := child.Command(ctx, BulkRole, string(specJSON))
 	if err != nil {
 		return nil, err
 	}

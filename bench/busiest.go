@@ -8,19 +8,19 @@ func shardLimit(s *Sample) float64 {
 	if s.Shards == 0 || s.ThreadSecondsPerMillion == 0 {
 		return 0
 	}
-	return 1000 / threadPerGB(s) / float64(s.Shards)
+	return 1000 / ThreadPerGB(s) / float64(s.Shards)
 }
 
 // busiestThreadTable has the rows of throughputTable.
-func busiestThreadTable(list []*group) benchreport.Table {
+func busiestThreadTable(list []*Group) benchreport.Table {
 	const note = "The estimate is not measured. It is the rate at which that thread would be fully busy,\n" +
 		"if neither the disk, the network nor the other threads set a lower limit."
 	t := benchreport.Table{Title: "The busiest thread", Note: note,
 		Columns: []string{"Load", "System", "CPU s/GB", "Estimated MB/s of one shard"}}
-	eachResult(list, func(r *row, g *group) {
-		if thread := g.spread(threadPerGB).median; r.measuresThroughput() && thread > 0 {
-			t.Rows = append(t.Rows, []string{r.title, r.titleOf(g.system), benchreport.Number(thread),
-				benchreport.Number(g.spread(shardLimit).median)})
+	eachResult(list, func(r *Row, g *Group) {
+		if thread := g.Spread(ThreadPerGB).Median; r.MeasuresThroughput() && thread > 0 {
+			t.Rows = append(t.Rows, []string{r.Title, r.TitleOf(g.System), benchreport.Number(thread),
+				benchreport.Number(g.Spread(shardLimit).Median)})
 		}
 	})
 	return t

@@ -16,10 +16,10 @@ func withThread(row, system string, perGB float64, shards int) []Sample {
 }
 
 func TestBusiestThreadTable_EstimatesTheRateOfOneShard(t *testing.T) {
-	table := busiestThreadTable(groups(slices.Concat(
-		withThread(largeRow, floorName, 0.25, 0), withThread(largeRow, mortardName, 0.5, 1),
-		withThread(keyedLargeRow, mortardName, 0.5, 4), withThread(singleRow, mortardName, 9, 1),
-		withThread(clusterRow, mortardName, 0, 0), // from a run that did not record it
+	table := busiestThreadTable(Groups(slices.Concat(
+		withThread(LargeRow, Floor, 0.25, 0), withThread(LargeRow, Mortard, 0.5, 1),
+		withThread(KeyedLargeRow, Mortard, 0.5, 4), withThread(SingleRow, Mortard, 9, 1),
+		withThread(ClusterRow, Mortard, 0, 0), // from a run that did not record it
 	)))
 	var got [][]string
 	for _, row := range table.Rows {
@@ -33,7 +33,7 @@ func TestBusiestThreadTable_EstimatesTheRateOfOneShard(t *testing.T) {
 }
 
 func TestAgainstBase_ComparesTheBusiestThread(t *testing.T) {
-	table := againstBase.table(groups(slices.Concat(
-		withThread(largeRow, mortardName, 0.4, 1), withThread(largeRow, baseSystems[mortardName], 0.5, 1))))
+	table := againstBase.table(Groups(slices.Concat(
+		withThread(LargeRow, Mortard, 0.4, 1), withThread(LargeRow, OnBase[Mortard], 0.5, 1))))
 	wantAll(t, table.Markdown(), "thread s/GB", "0.80")
 }

@@ -5,25 +5,25 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-func floorClient(h *Host, _ load.DialFunc) load.Client { return load.NewFloor(h.addr) }
+func floorClient(h *Host, _ load.DialFunc) load.Client { return load.NewFloor(h.Addr) }
 
-func goClient(batches bool) clientFunc {
+func goClient(batches bool) ClientFunc {
 	return func(h *Host, dial load.DialFunc) load.Client {
-		return load.NewGo(load.GoOptions{Addr: h.addr, Batches: batches, Dial: dial, TLS: h.tls})
+		return load.NewGo(load.GoOptions{Addr: h.Addr, Batches: batches, Dial: dial, TLS: h.TLS})
 	}
 }
 
-func franzClient(configs map[string]string) clientFunc {
+func franzClient(configs map[string]string) ClientFunc {
 	return func(h *Host, dial load.DialFunc) load.Client {
-		return load.NewFranz(load.FranzOptions{Addr: h.kafkaAddr, Replicas: h.key.nodes, Configs: configs,
-			Assignment: h.assignment, Dial: dial})
+		return load.NewFranz(load.FranzOptions{Addr: h.KafkaAddr, Replicas: h.Key.Nodes, Configs: configs,
+			Assignment: h.Assignment, Dial: dial})
 	}
 }
 
 func kafkaTLSClient(h *Host, _ load.DialFunc) load.Client {
-	return load.NewFranz(load.FranzOptions{Addr: h.jvm.(*jvmpeer.Kafka).TLSAddr, Replicas: 1, TLS: h.tls})
+	return load.NewFranz(load.FranzOptions{Addr: h.JVM.(*jvmpeer.Kafka).TLSAddr, Replicas: 1, TLS: h.TLS})
 }
 
-func rocketClient(h *Host, _ load.DialFunc) load.Client { return h.jvm.(*jvmpeer.RocketMQ) }
+func rocketClient(h *Host, _ load.DialFunc) load.Client { return h.JVM.(*jvmpeer.RocketMQ) }
 
-func natsClient(h *Host, _ load.DialFunc) load.Client { return load.NewNATS(h.addr) }
+func natsClient(h *Host, _ load.DialFunc) load.Client { return load.NewNATS(h.Addr) }

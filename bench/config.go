@@ -68,9 +68,9 @@ func (c *Config) Validate() error {
 		}
 	}
 	check(c.Mortard != "", "no mortard binary given")
-	among("row", c.Rows, VersusRows())
-	among("system", c.Systems, VersusSystems())
-	among("peer", c.Peers, VersusPeers())
+	among("row", c.Rows, Names())
+	among("system", c.Systems, SystemNames())
+	among("peer", c.Peers, Peers())
 	check(c.Rounds >= 0, "rounds is %d: use 1 or more", c.Rounds)
 	check(c.Duration >= 0, "duration is %v: use more than 0", c.Duration)
 	check(c.LeadIn >= 0, "warmup is %v: use more than 0", c.LeadIn)
@@ -83,7 +83,7 @@ func (c *Config) Validate() error {
 
 // install installs a system's broker if it is a peer, and returns its version.
 func (c *Config) install(name string) (version string, err error) {
-	return install(name, &c.Options, c.Dir)
+	return Install(name, &c.Options, c.Dir)
 }
 
 // checkRequired reports every required system that cannot run.

@@ -14,20 +14,20 @@ const (
 	deletionTurn = 3 * time.Second
 	// deletedBacklogs is the size of the deleted topic in units of Settings.BacklogBytes: 3 GiB by default.
 	deletedBacklogs = 4
-	// removalKey names, in Sample.Values, the time from the deletion of a topic until its files are gone.
-	removalKey = "removal_seconds"
+	// RemovalKey names, in Sample.Values, the time from the deletion of a topic until its files are gone.
+	RemovalKey = "removal_seconds"
 	// removalSlackBytes allows for the quiet topic and the delivery ledger, which grow meanwhile.
 	removalSlackBytes = 64 << 20
 )
 
 // besideDeletion runs the row's job while a large topic is deleted. Latency covers a fixed time, so that brokers that
 // remove files at different speeds have the same number of samples. The turn lasts until the files are gone.
-func besideDeletion(ctx context.Context, e *entrant, s *Sample) error {
-	bytes := deletedBacklogs * e.settings.BacklogBytes
+func besideDeletion(ctx context.Context, e *Entrant, s *Sample) error {
+	bytes := deletedBacklogs * e.Settings.BacklogBytes
 	if err := e.needSpace(bytes); err != nil {
 		return err
 	}
-	remaining := e.host.storedBytes() + removalSlackBytes
+	remaining := e.Server.StoredBytes() + removalSlackBytes
 	stored, err := e.newJob(ctx)
 	if err != nil {
 		return err
@@ -36,30 +36,30 @@ func besideDeletion(ctx context.Context, e *entrant, s *Sample) error {
 		return err
 	}
 	time.Sleep(writebackDelay)
-	if err := e.host.flush(); err != nil {
+	if err := e.Server.Flush(); err != nil {
 		return err
 	}
 	var deletion errgroup.Group
 	var took time.Duration
-	err = e.withJob(ctx, func(quiet load.Job) error {
+	err = e.WithJob(ctx, func(quiet load.Job) error {
 		quiet.Meter = func(timed func() error) error {
 			deletion.Go(func() error {
 				time.Sleep(quiet.LeadIn) // by then the timed messages have begun
 				began := time.Now()
 				defer func() { took = time.Since(began) }()
-				if err := e.remove(ctx, stored.Topic); err != nil {
+				if err := e.Remove(ctx, stored.Topic); err != nil {
 					return err
 				}
-				return e.host.awaitShrunk(ctx, remaining)
+				return e.Server.AwaitShrunk(ctx, remaining)
 			})
 			return timed()
 		}
-		return e.measureTimedPart(ctx, s, quiet)
+		return e.MeasureTimedPart(ctx, s, quiet)
 	})
 	if err := errors.Join(err, deletion.Wait()); err != nil {
 		return err
 	}
-	s.Values[removalKey] = took.Seconds()
+	s.Values[RemovalKey] = took.Seconds()
 	s.CPUSecondsPerMillion = 0 // most of it belongs to the deletion
 	return nil
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
 )
 
-// clientGCPercent keeps the small heap of a load generator from making garbage collection more frequent than it is in
+// ClientGCPercent keeps the small heap of a load generator from making garbage collection more frequent than it is in
 // an application. It applies to every Go client.
-const clientGCPercent = 400
+const ClientGCPercent = 400
 
-// errSkipped is returned by a trial that cannot run on this machine, or with these settings.
-var errSkipped = errors.New("skipped")
+// ErrSkipped is returned by a trial that cannot run on this machine, or with these settings.
+var ErrSkipped = errors.New("skipped")
 
 // Settings are those of a run that its trials read.
 type Settings struct {
@@ -37,103 +37,103 @@ type Settings struct {
 	IdleClients int
 }
 
-// server is a host, and what earlier turns have left on it.
-type server struct {
+// Server is a host, and what earlier turns have left on it.
+type Server struct {
 	*Host
-	// failed is set when a trial fails. The host is then stopped after the row.
-	failed bool
+	// Failed is set when a trial fails. The host is then stopped after the row.
+	Failed bool
 	// restarted says that a node has started again since the warm-up.
 	restarted bool
 	// backlogs has, by row, the stored messages that all of a cluster's systems read.
 	backlogs map[string]*load.Job
 	// warm records the warm-up for each kind of load.
-	warm map[string]warmup
+	warm map[string]Warmup
 	// kit is built for the first row whose clients run in other processes.
 	kit *clientapp.Kit
 }
 
-// newServer takes a host that has just started.
-func newServer(h *Host) *server {
-	return &server{Host: h, backlogs: map[string]*load.Job{}, warm: map[string]warmup{}}
+// NewServer takes a host that has just started.
+func NewServer(h *Host) *Server {
+	return &Server{Host: h, backlogs: map[string]*load.Job{}, warm: map[string]Warmup{}}
 }
 
-// javaProducer is the client of the systems that publish through Kafka's Java producer.
-type javaProducer struct {
+// JavaProducer is the client of the systems that publish through Kafka's Java producer.
+type JavaProducer struct {
 	*jvmpeer.Producer
 	// warm records the warm-up for each codec.
-	warm map[string]warmup
+	warm map[string]Warmup
 }
 
-// startJavaProducer keeps its files in dir, and its log in out.
-func startJavaProducer(dir, out string) (*javaProducer, error) {
+// StartJavaProducer keeps its files in dir, and its log in out.
+func StartJavaProducer(dir, out string) (*JavaProducer, error) {
 	p, err := jvmpeer.StartProducer(jvmpeer.Options{Dir: dir, Log: filepath.Join(out, "java-producer.log"), HeapMiB: 512})
 	if err != nil {
 		return nil, err
 	}
-	return &javaProducer{p, map[string]warmup{}}, nil
+	return &JavaProducer{p, map[string]Warmup{}}, nil
 }
 
-// entrant is one system in one row.
-type entrant struct {
-	row      *row
-	system   *system
-	settings Settings
-	// length is that of a turn, and leadIn that of the untimed load before it.
-	length, leadIn time.Duration
-	// newName returns a name for a topic or a group that has not been used in this run.
-	newName func() string
+// Entrant is one system in one row.
+type Entrant struct {
+	Row      *Row
+	System   *System
+	Settings Settings
+	// Length is that of a turn, and LeadIn that of the untimed load before it.
+	Length, LeadIn time.Duration
+	// NewName returns a name for a topic or a group that has not been used in this run.
+	NewName func() string
 
-	host   *server
-	client load.Client
-	// java is set if the client publishes through it.
-	java   *javaProducer
-	warmup warmup
+	Server *Server
+	Client load.Client
+	// Java is set if the client publishes through it.
+	Java   *JavaProducer
+	Warmup Warmup
 	// kept is a job whose topic lasts for the whole row, such as the job that reads a backlog.
 	kept *load.Job
 	// profiles is set during a turn that takes them.
-	profiles *profileSet
+	profiles *Set
 }
 
-// trialFunc measures an entrant once.
-type trialFunc func(ctx context.Context, e *entrant, s *Sample) error
+// TrialFunc measures an entrant once.
+type TrialFunc func(ctx context.Context, e *Entrant, s *Sample) error
 
-// prepare connects the entrant's client to its host, and warms both up.
-func (e *entrant) prepare(ctx context.Context) error {
-	dial, err := e.row.dialer(e.host.Host)
+// Prepare connects the entrant's client to its host, and warms both up.
+func (e *Entrant) Prepare(ctx context.Context) error {
+	dial, err := e.Row.dialer(e.Server.Host)
 	if err != nil {
 		return err
 	}
-	e.client = e.system.client(e.host.Host, dial)
-	if e.java != nil {
-		e.client = e.java.Client(e.host.kafkaAddr, e.client)
+	e.Client = e.System.Client(e.Server.Host, dial)
+	if e.Java != nil {
+		e.Client = e.Java.Client(e.Server.KafkaAddr, e.Client)
 	}
-	return e.host.use(ctx, e.warmUp)
+	return e.Server.Use(ctx, e.warmUp)
 }
 
-// turn runs the row's trial once.
-func (e *entrant) turn(ctx context.Context, round int) (Sample, error) {
-	s := Sample{Row: e.row.name, System: e.system.name, Durable: e.system.durable,
-		Size: e.row.job.Size, Round: round, Rate: e.row.job.Rate}
-	err := e.host.use(ctx, func(ctx context.Context) error { return e.row.trial(ctx, e, &s) })
-	s.WarmupSeconds, s.Unsteady = e.warmup.took.Seconds(), s.Unsteady || e.warmup.unsteady
+// Turn runs the row's trial once.
+func (e *Entrant) Turn(ctx context.Context, round int) (Sample, error) {
+	s := Sample{Row: e.Row.Name, System: e.System.Name, Durable: e.System.Durable,
+		Size: e.Row.Job.Size, Round: round, Rate: e.Row.Job.Rate}
+	err := e.Server.Use(ctx, func(ctx context.Context) error { return e.Row.Trial(ctx, e, &s) })
+	s.WarmupSeconds, s.Unsteady = e.Warmup.took.Seconds(), s.Unsteady || e.Warmup.unsteady
 	return s, err
 }
 
-// canProfile reports whether the entrant is a mortard whose process lasts through a turn and gets its load.
-func (e *entrant) canProfile() bool {
-	return e.host.isMortard() && e.row.job.Kind != "" && e.row.fault == nil
+// CanProfile reports whether the entrant is a mortard whose process lasts through a turn and gets its load.
+func (e *Entrant) CanProfile() bool {
+	return e.Server.IsMortard() && e.Row.Job.Kind != "" && e.Row.Fault == nil
 }
 
-// profile runs one more turn with the profilers on. They slow the broker down, so its figures are dropped.
-func (e *entrant) profile(ctx context.Context, into *profileSet) error {
+// Profile runs one more turn with the profilers on. They slow the broker down, so its figures are dropped.
+func (e *Entrant) Profile(ctx context.Context, into *Set) error {
 	profiled := *e
-	profiled.profiles, profiled.length = into, min(e.length, 4*time.Second)
-	_, err := profiled.turn(ctx, 1)
+	profiled.profiles, profiled.Length = into, min(e.Length, 4*time.Second)
+	_, err := profiled.Turn(ctx, 1)
 	return err
 }
 
-// keptTopic returns the topic that has lasted for the whole row, if there is one.
-func (e *entrant) keptTopic() (t load.Topic, ok bool) {
+// KeptTopic returns the topic that has lasted for the whole row, if there is one.
+func (e *Entrant) KeptTopic() (t load.Topic, ok bool) {
 	if e.kept == nil {
 		return t, false
 	}
@@ -141,38 +141,38 @@ func (e *entrant) keptTopic() (t load.Topic, ok bool) {
 }
 
 // loadTime is the length of a turn that is measured by time.
-func (e *entrant) loadTime() time.Duration {
+func (e *Entrant) loadTime() time.Duration {
 	if e.profiles != nil {
-		return profileTime(e.length)
+		return LoadTime(e.Length)
 	}
-	return e.length
+	return e.Length
 }
 
 // observe runs fn, records what it completed and what that cost, and takes the broker's profiles if they are wanted.
-func (e *entrant) observe(s *Sample, completed func() uint64, fn func() error) error {
+func (e *Entrant) observe(s *Sample, completed func() uint64, fn func() error) error {
 	if e.profiles == nil {
-		return e.host.measure(s, completed, fn)
+		return e.Server.Measure(s, completed, fn)
 	}
-	return e.host.measure(s, completed, func() error {
-		return e.profiles.broker(e.host.daemons()[0], e.profileName(), e.length, fn)
+	return e.Server.Measure(s, completed, func() error {
+		return e.profiles.Broker(e.Server.Daemons()[0], e.profileName(), e.Length, fn)
 	})
 }
 
 // profileClient starts a CPU profile of the Go clients, if profiles are wanted.
-func (e *entrant) profileClient() (stop func() error, err error) {
+func (e *Entrant) profileClient() (stop func() error, err error) {
 	if e.profiles == nil {
 		return func() error { return nil }, nil
 	}
-	return e.profiles.client(e.profileName())
+	return e.profiles.Client(e.profileName())
 }
 
-func (e *entrant) profileName() string { return e.row.name + "-" + e.system.name }
+func (e *Entrant) profileName() string { return e.Row.Name + "-" + e.System.Name }
 
 // withPauseProbe runs fn and, in a turn at a fixed rate, records the machine's pauses meanwhile.
 func withPauseProbe(ctx context.Context, s *Sample, fn func() error) (err error) {
 	if s.Rate == 0 {
 		return fn()
 	}
-	s.Pauses, err = watchPauses(ctx, fn)
+	s.Pauses, err = WatchPauses(ctx, fn)
 	return err
 }

@@ -20,34 +20,34 @@ func ReadEnvironment(cfg *Config) *Environment {
 		Mortard:    output(cfg.Mortard, "--version"),
 		Go:         runtime.Version(),
 		CPUs:       runtime.NumCPU(),
-		CPU:        cpuModel(),
-		FileSystem: fileSystem(cfg.Dir),
+		CPU:        CPUModel(),
+		FileSystem: FileSystem(cfg.Dir),
 		Command:    strings.Join(os.Args, " "),
 	}
 	if cfg.Base != "" {
-		e.Peers = append(e.Peers, releaseName+": "+strings.ReplaceAll(output(cfg.Base, "--version"), "\n", "; "))
+		e.Peers = append(e.Peers, Base+": "+strings.ReplaceAll(output(cfg.Base, "--version"), "\n", "; "))
 	}
 	for _, name := range cfg.selectedSystems() {
 		switch version, err := cfg.install(name); {
 		case err != nil:
 			e.Skipped = append(e.Skipped, fmt.Sprintf("%s: %v", name, err))
-		case version != "" && isJavaBroker(name):
-			e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; heap %d MiB", name, version, cfg.heap()))
+		case version != "" && IsJavaBroker(name):
+			e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; heap %d MiB", name, version, cfg.Heap()))
 			e.Java, _, _ = strings.Cut(output("java", "--version"), "\n")
 		case version != "":
 			e.Peers = append(e.Peers, name+": "+version)
 		}
 	}
 	for _, st := range cfg.steps() {
-		if err := st.checkSupported(); err != nil {
-			e.Skipped = append(e.Skipped, fmt.Sprintf("%s: %v", st.name, err))
+		if err := st.CheckSupported(); err != nil {
+			e.Skipped = append(e.Skipped, fmt.Sprintf("%s: %v", st.Name, err))
 		}
 	}
 	var u unix.Utsname
 	if unix.Uname(&u) == nil {
 		e.Kernel = unix.ByteSliceToString(u.Release[:])
 	}
-	e.MemoryMiB = int(memoryBytes() >> 20)
+	e.MemoryMiB = int(MemoryBytes() >> 20)
 	return e
 }
 

@@ -19,71 +19,71 @@ const (
 	// failoverInterval is the time between two messages of a producer, and so the resolution of a wait.
 	failoverInterval = 10 * time.Millisecond
 	failoverRounds   = 5
-	// electionsKey names, in Sample.Values, the number of epochs that a failover used.
-	electionsKey = "elections"
+	// ElectionsKey names, in Sample.Values, the number of epochs that a failover used.
+	ElectionsKey = "elections"
 )
 
-// failover is the loss of a leader in a failover row.
-type failover struct {
+// Failover is the loss of a leader in a failover row.
+type Failover struct {
 	// signal is SIGKILL, which resets the leader's connections, or SIGSTOP, which leaves them silent.
 	signal syscall.Signal
-	lease  time.Duration
+	Lease  time.Duration
 }
 
-// clientPath is one way from a producer to a consumer.
-type clientPath struct {
+// ClientPath is one way from a producer to a consumer.
+type ClientPath struct {
 	// key names its longest wait, in Sample.Values.
-	key, title string
+	key, Title string
 	language   clientapp.Language
 	// balanced gives the clients a load balancer's address, instead of those of the three nodes.
 	balanced bool
 }
 
-var clientPaths = []clientPath{
+var ClientPaths = []ClientPath{
 	{"go_ms", "Go", clientapp.Go, false},
 	{"js_ms", "JavaScript", clientapp.JavaScript, false},
 	{"go_balanced_ms", "Go, balanced", clientapp.Go, true},
 	{"js_balanced_ms", "JavaScript, balanced", clientapp.JavaScript, true},
 }
 
-func failoverRows() (rows []*row) {
-	var figures []figure
-	for _, p := range clientPaths {
-		figures = append(figures, figure{p.title, value(p.key), lower})
+func failoverRows() (rows []*Row) {
+	var figures []Figure
+	for _, p := range ClientPaths {
+		figures = append(figures, Figure{p.Title, Value(p.key), Lower})
 	}
-	add := func(state string, f failover) {
-		rows = append(rows, &row{name: fmt.Sprintf("fault-%s-lease-%d", strings.ToLower(state), f.lease.Milliseconds()),
-			title: state, failover: &f, trial: f.measure, figures: figures, systems: []string{mortardName},
-			defaultRounds: failoverRounds, turnLength: 300 * time.Millisecond, sets: []string{failoverSet, faultsSet},
-			extra: true})
+	add := func(state string, f Failover) {
+		rows = append(rows, &Row{Name: fmt.Sprintf("fault-%s-lease-%d", strings.ToLower(state), f.Lease.Milliseconds()),
+			Title: state, Failover: &f, Trial: f.measure, Figures: figures, Systems: []string{Mortard},
+			DefaultRounds: failoverRounds, TurnLength: 300 * time.Millisecond, sets: []string{FailoverSet, FaultsSet},
+			Extra: true})
 	}
 	for _, lease := range []time.Duration{time.Second, 200 * time.Millisecond} {
-		add("Killed", failover{syscall.SIGKILL, lease})
-		add("Silent", failover{syscall.SIGSTOP, lease})
+		add("Killed", Failover{syscall.SIGKILL, lease})
+		add("Silent", Failover{syscall.SIGSTOP, lease})
 	}
 	return rows
 }
 
-// checkNode returns an error if this machine cannot run JavaScript.
-var checkNode = sync.OnceValue(func() error {
+// CheckNode returns an error if this machine cannot run JavaScript.
+var CheckNode = sync.OnceValue(func() error {
 	if _, err := exec.LookPath("node"); err != nil {
 		return errors.New("it needs Node.js 20.10 or later")
 	}
 	return nil
 })
 
-// measure is a trialFunc. All of clientPaths go through one failover of a new cluster.
-func (f *failover) measure(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withAppCluster(ctx, f.lease, func(c *appCluster) error {
-		t := &failoverTrial{failover: f, cluster: c, balancers: map[clientapp.Language]*fakebroker.Forwarder{}}
+// measure is a TrialFunc. All of ClientPaths go through one failover of a new cluster.
+func (f *Failover) measure(ctx context.Context, e *Entrant, s *Sample) error {
+	return e.withAppCluster(ctx, f.Lease, func(c *appCluster) error {
+		t := &failoverTrial{Failover: f, cluster: c, balancers: map[clientapp.Language]*fakebroker.Forwarder{}}
 		defer t.close()
-		for _, path := range clientPaths {
+		for _, path := range ClientPaths {
 			if err := t.startFlow(ctx, path); err != nil {
 				return err
 			}
 		}
 		// The fault comes at any time between two heartbeats.
-		if err := sleepFor(ctx, e.length+rand.N(c.heartbeat)); err != nil {
+		if err := sleepFor(ctx, e.Length+rand.N(c.heartbeat)); err != nil {
 			return err
 		}
 		var err error
@@ -94,7 +94,7 @@ func (f *failover) measure(ctx context.Context, e *entrant, s *Sample) error {
 
 // failoverTrial is one turn of a failover row.
 type failoverTrial struct {
-	*failover
+	*Failover
 	cluster   *appCluster
 	flows     []*flow
 	balancers map[clientapp.Language]*fakebroker.Forwarder
@@ -102,14 +102,14 @@ type failoverTrial struct {
 
 // flow is a producer and a consumer on a topic of their own.
 type flow struct {
-	clientPath
+	ClientPath
 	producer, consumer *clientapp.App
 	stream             *clientapp.Stream
 	stopSending        func() error
 }
 
 // startFlow returns when the first message has arrived. The producer then sends until the flow is stopped.
-func (t *failoverTrial) startFlow(ctx context.Context, path clientPath) (err error) {
+func (t *failoverTrial) startFlow(ctx context.Context, path ClientPath) (err error) {
 	spec := clientapp.Spec{Addrs: t.cluster.addrs(path.language), Topic: path.key, Group: groupName}
 	if path.balanced {
 		balancer, err := fakebroker.Forward(spec.Addrs...)
@@ -122,7 +122,7 @@ func (t *failoverTrial) startFlow(ctx context.Context, path clientPath) (err err
 	if err := t.cluster.createTopic(ctx, spec.Topic); err != nil {
 		return err
 	}
-	f := &flow{clientPath: path}
+	f := &flow{ClientPath: path}
 	f.consumer, err = t.cluster.startApp(path.language, clientapp.Consumer, spec)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (t *failoverTrial) startFlow(ctx context.Context, path clientPath) (err err
 	if err != nil {
 		return err
 	}
-	f.stream = clientapp.NewStream(f.producer.Send, kib)
+	f.stream = clientapp.NewStream(f.producer.Send, KiB)
 	if _, err := roundTrip(ctx, f.stream, f.consumer); err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (t *failoverTrial) loseLeader(ctx context.Context) (map[string]float64, err
 		return nil, err
 	}
 	// A balancer's health checks are no faster than the cluster's.
-	if err := sleepFor(ctx, t.lease); err != nil {
+	if err := sleepFor(ctx, t.Lease); err != nil {
 		return nil, err
 	}
 	for language, balancer := range t.balancers {
@@ -182,10 +182,10 @@ func (t *failoverTrial) loseLeader(ctx context.Context) (map[string]float64, err
 		if err != nil {
 			return nil, err
 		}
-		values[f.key] = milliseconds(longest)
+		values[f.key] = Milliseconds(longest)
 	}
 	elections, err := t.cluster.elections(ctx)
-	values[electionsKey] = float64(elections)
+	values[ElectionsKey] = float64(elections)
 	return values, err
 }
 
@@ -208,4 +208,4 @@ func (t *failoverTrial) close() {
 	}
 }
 
-func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
+func Milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -31,7 +31,7 @@ type appCluster struct {
 }
 
 // withAppCluster runs fn on a new cluster of the entrant's broker, whose applications have that broker's own clients.
-func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn func(*appCluster) error) error {
+func (e *Entrant) withAppCluster(ctx context.Context, lease time.Duration, fn func(*appCluster) error) error {
 	kit, err := e.clientKit(ctx)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 	c := &appCluster{heartbeat: min(defaultHeartbeat, lease/4), kit: kit, live: []int{0, 1, 2}}
 	settings := map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}
 	// With WebSocket, a node takes only a third as many connections.
-	spec := nodeSpec{count: harness.ClusterSize, settings: settings, smallJournals: true, webSocket: e.row.failover != nil}
+	spec := NodeSpec{Count: harness.ClusterSize, Settings: settings, SmallJournals: true, WebSocket: e.Row.Failover != nil}
 	return e.withNodes(ctx, spec, func(nodes harness.Nodes) error {
 		c.nodes = nodes
 		defer c.killApps()
@@ -48,22 +48,22 @@ func (e *entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 }
 
 // clientKit builds the applications of the entrant's broker on first use.
-func (e *entrant) clientKit(ctx context.Context) (kit *clientapp.Kit, err error) {
-	if e.host.kit != nil {
-		return e.host.kit, nil
+func (e *Entrant) clientKit(ctx context.Context) (kit *clientapp.Kit, err error) {
+	if e.Server.kit != nil {
+		return e.Server.kit, nil
 	}
-	tree := e.settings.BaseSource
-	if e.system.name != releaseName {
+	tree := e.Settings.BaseSource
+	if e.System.Name != Base {
 		tree, err = harness.RepoRoot()
 		if err != nil {
 			return nil, err
 		}
 	}
 	if tree == "" {
-		return nil, fmt.Errorf("%w: the row builds the base's clients, so --base must be a commit", errSkipped)
+		return nil, fmt.Errorf("%w: the row builds the base's clients, so --base must be a commit", ErrSkipped)
 	}
-	e.host.kit, err = clientapp.Build(ctx, tree, filepath.Join(e.host.dir, "apps"))
-	return e.host.kit, err
+	e.Server.kit, err = clientapp.Build(ctx, tree, filepath.Join(e.Server.Dir, "apps"))
+	return e.Server.kit, err
 }
 
 // addrs returns the addresses of the live nodes for a client.
@@ -108,7 +108,7 @@ func (c *appCluster) leader(ctx context.Context) (node *harness.Node, epoch int,
 	if err != nil {
 		return nil, 0, err
 	}
-	err = c.nodes[id].Probe(leadsInEpoch(&epoch))
+	err = c.nodes[id].Probe(LeadsInEpoch(&epoch))
 	return c.nodes[id], epoch, err
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	idleClientsRow = "idle-clients"
+	IdleClientsRow = "idle-clients"
 	idleClients    = 10_000
 	// crowdProcesses share the clients, so that none needs more open files than the leader.
 	crowdProcesses = 4
@@ -19,27 +19,27 @@ const (
 	idleSettleTime = 12 * time.Second
 
 	// The figures of the row, in Sample.Values.
-	idleCPUKey       = "cpu_ms_per_second"
-	idleMemoryKey    = "memory_mb"
-	idleRecoveredKey = "recovered_ms"
+	IdleCPUKey       = "cpu_ms_per_second"
+	IdleMemoryKey    = "memory_mb"
+	IdleRecoveredKey = "recovered_ms"
 )
 
-func idleClientRow() *row {
-	return &row{name: idleClientsRow, title: "10,000 idle clients", trial: measureIdleClients,
-		figures: []figure{
-			{"CPU ms/s", value(idleCPUKey), lower},
-			{"Memory, MB", value(idleMemoryKey), lower},
-			{"All back, ms", value(idleRecoveredKey), lower},
+func IdleClientRow() *Row {
+	return &Row{Name: IdleClientsRow, Title: "10,000 idle clients", Trial: measureIdleClients,
+		Figures: []Figure{
+			{"CPU ms/s", Value(IdleCPUKey), Lower},
+			{"Memory, MB", Value(IdleMemoryKey), Lower},
+			{"All back, ms", Value(IdleRecoveredKey), Lower},
 		},
 		// A turn is a multiple of the consumers' heartbeat interval.
-		systems: []string{mortardName}, defaultRounds: 1, turnLength: 9 * time.Second, extra: true}
+		Systems: []string{Mortard}, DefaultRounds: 1, TurnLength: 9 * time.Second, Extra: true}
 }
 
 // measureIdleClients measures what idle consumers cost a cluster, and how soon all of them have a message that is sent
 // when the leader falls silent.
-func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
+func measureIdleClients(ctx context.Context, e *Entrant, s *Sample) error {
 	return e.withAppCluster(ctx, time.Second, func(c *appCluster) error {
-		clients, settleTime := cmp.Or(e.settings.IdleClients, idleClients), idleSettleTime
+		clients, settleTime := cmp.Or(e.Settings.IdleClients, idleClients), idleSettleTime
 		if clients != idleClients {
 			settleTime = 0
 		}
@@ -47,7 +47,7 @@ func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 		if err != nil {
 			return err
 		}
-		s.Values, err = c.measureCost(ctx, e.length)
+		s.Values, err = c.measureCost(ctx, e.Length)
 		if err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func measureIdleClients(ctx context.Context, e *entrant, s *Sample) error {
 			return err
 		}
 		elections, err := c.elections(ctx)
-		s.Values[idleRecoveredKey], s.Values[electionsKey] = milliseconds(recovered), float64(elections)
+		s.Values[IdleRecoveredKey], s.Values[ElectionsKey] = Milliseconds(recovered), float64(elections)
 		return err
 	})
 }
@@ -103,13 +103,13 @@ func (c *appCluster) startCrowds(
 
 // measureCost returns the CPU time of all nodes during a period, and their resident memory at its end.
 func (c *appCluster) measureCost(ctx context.Context, period time.Duration) (map[string]float64, error) {
-	pids := nodePIDs(c.nodes)
-	used, err := cpuDuring(pids, func() error { return sleepFor(ctx, period) })
+	pids := NodePIDs(c.nodes)
+	used, err := CPUDuring(pids, func() error { return sleepFor(ctx, period) })
 	if err != nil {
 		return nil, err
 	}
-	usage, err := sumUsage(pids)
+	usage, err := SumUsage(pids)
 	return map[string]float64{
-		idleCPUKey: milliseconds(used.total) / period.Seconds(), idleMemoryKey: float64(usage.RSS) / 1e6,
+		IdleCPUKey: Milliseconds(used.Total) / period.Seconds(), IdleMemoryKey: float64(usage.RSS) / 1e6,
 	}, err
 }

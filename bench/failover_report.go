@@ -15,43 +15,43 @@ const (
 )
 
 // appRows returns the rows whose clients run in other processes.
-func appRows() []string { return append(RowsIn(failoverSet), idleClientsRow) }
+func appRows() []string { return append(InSet(FailoverSet), IdleClientsRow) }
 
-func failoverTable(list []*group) benchreport.Table {
+func failoverTable(list []*Group) benchreport.Table {
 	t := benchreport.Table{Title: "Longest wait from producer to consumer in ms, when the leader is lost",
 		Note: failoverNote, Columns: []string{"Leader", "Lease", "System"}}
-	for _, p := range clientPaths {
-		t.Columns = append(t.Columns, p.title)
+	for _, p := range ClientPaths {
+		t.Columns = append(t.Columns, p.Title)
 	}
 	t.Columns = append(t.Columns, "")
-	eachResult(list, func(r *row, g *group) {
-		if r.failover == nil {
+	eachResult(list, func(r *Row, g *Group) {
+		if r.Failover == nil {
 			return
 		}
-		cells := []string{r.title, benchreport.Count(milliseconds(r.failover.lease)), r.titleOf(g.system)}
-		for _, f := range r.figures {
-			waits := g.spread(f.value)
-			cells = append(cells, benchreport.Number(waits.median)+" ("+benchreport.Number(waits.high)+")")
+		cells := []string{r.Title, benchreport.Count(Milliseconds(r.Failover.Lease)), r.TitleOf(g.System)}
+		for _, f := range r.Figures {
+			waits := g.Spread(f.Value)
+			cells = append(cells, benchreport.Number(waits.Median)+" ("+benchreport.Number(waits.High)+")")
 		}
 		t.Rows = append(t.Rows, append(cells, electionRemark(g)))
 	})
 	return t
 }
 
-func idleClientsTable(list []*group) benchreport.Table {
-	r := idleClientRow()
-	t := benchreport.Table{Title: r.title, Note: idleClientsNote, Columns: []string{"System"}}
-	for _, f := range r.figures {
-		t.Columns = append(t.Columns, f.name)
+func idleClientsTable(list []*Group) benchreport.Table {
+	r := IdleClientRow()
+	t := benchreport.Table{Title: r.Title, Note: idleClientsNote, Columns: []string{"System"}}
+	for _, f := range r.Figures {
+		t.Columns = append(t.Columns, f.Name)
 	}
 	t.Columns = append(t.Columns, "")
-	eachResult(list, func(r *row, g *group) {
-		if r.name != idleClientsRow {
+	eachResult(list, func(r *Row, g *Group) {
+		if r.Name != IdleClientsRow {
 			return
 		}
-		cells := []string{r.titleOf(g.system)}
-		for _, f := range r.figures {
-			cells = append(cells, benchreport.Number(g.spread(f.value).median))
+		cells := []string{r.TitleOf(g.System)}
+		for _, f := range r.Figures {
+			cells = append(cells, benchreport.Number(g.Spread(f.Value).Median))
 		}
 		t.Rows = append(t.Rows, append(cells, electionRemark(g)))
 	})
@@ -59,21 +59,21 @@ func idleClientsTable(list []*group) benchreport.Table {
 }
 
 // electionRemark says in how many turns one election was not enough.
-func electionRemark(g *group) string {
-	repeated := slices.DeleteFunc(slices.Clone(g.samples), func(s *Sample) bool { return s.Values[electionsKey] <= 1 })
+func electionRemark(g *Group) string {
+	repeated := slices.DeleteFunc(slices.Clone(g.Samples), func(s *Sample) bool { return s.Values[ElectionsKey] <= 1 })
 	if len(repeated) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("second election in %d of %d", len(repeated), len(g.samples))
+	return fmt.Sprintf("second election in %d of %d", len(repeated), len(g.Samples))
 }
 
 // appSections returns the sections that appRows fill, if the run has any of them.
-func appSections(env *Environment, list []*group) (sections []pageSection) {
+func appSections(env *Environment, list []*Group) (sections []pageSection) {
 	var short error
-	eachResult(list, func(r *row, g *group) {
-		if len(g.samples) < min(r.defaultRounds, leastPairs) {
-			short = fmt.Errorf("%s has only %d turns in %s: run at least %d", g.system, len(g.samples), r.name,
-				leastPairs)
+	eachResult(list, func(r *Row, g *Group) {
+		if len(g.Samples) < min(r.DefaultRounds, LeastPairs) {
+			short = fmt.Errorf("%s has only %d turns in %s: run at least %d", g.System, len(g.Samples), r.Name,
+				LeastPairs)
 		}
 	})
 	if t := failoverTable(list); len(t.Rows) > 0 {
@@ -82,7 +82,7 @@ func appSections(env *Environment, list []*group) (sections []pageSection) {
 	}
 	if t := idleClientsTable(list); len(t.Rows) > 0 {
 		text := t.Markdown() + "\n" + t.Note + "\n" + machineSection(env)
-		sections = append(sections, pageSection{name: idleClientsRow, text: text})
+		sections = append(sections, pageSection{name: IdleClientsRow, text: text})
 	}
 	return sections
 }

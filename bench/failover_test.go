@@ -9,7 +9,7 @@ import (
 
 func briefFailover(t *testing.T, names ...string) *Config {
 	t.Helper()
-	if err := checkNode(); err != nil {
+	if err := CheckNode(); err != nil {
 		t.Skip(err)
 	}
 	cfg := briefFaults(t, names...)
@@ -18,14 +18,14 @@ func briefFailover(t *testing.T, names ...string) *Config {
 }
 
 func TestFailover_EveryPathWaitsForTheElection(t *testing.T) {
-	cfg, before := briefFailover(t, "fault-killed-lease-1000", idleClientsRow), children()
+	cfg, before := briefFailover(t, "fault-killed-lease-1000", IdleClientsRow), children()
 	for _, s := range checkRun(t, cfg) {
 		for key, figure := range s.Values {
 			if strings.HasSuffix(key, "_ms") && figure < 500 {
 				t.Errorf("%s: %s is %v, which is less than half of the lease", s.Row, key, figure)
 			}
 		}
-		if s.Values[electionsKey] < 1 {
+		if s.Values[ElectionsKey] < 1 {
 			t.Errorf("%s: got %v", s.Row, s.Values)
 		}
 	}
@@ -36,5 +36,5 @@ func TestFailover_EveryPathWaitsForTheElection(t *testing.T) {
 
 func TestSoakFailover_MeasuresEveryRow(t *testing.T) {
 	testsize.Soak(t)
-	checkRun(t, briefFailover(t, RowsIn(failoverSet)...))
+	checkRun(t, briefFailover(t, InSet(FailoverSet)...))
 }

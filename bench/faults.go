@@ -24,24 +24,24 @@ const (
 	recoveryTime = time.Second
 )
 
-// fault is what a row does to one of three nodes.
-type fault struct {
+// Fault is what a row does to one of three nodes.
+type Fault struct {
 	kind     faultKind
 	follower bool
-	// length is that of a stall or a pause. A node that has exited stays down until the turn ends, and at least so long.
-	length time.Duration
+	// Length is that of a stall or a pause. A node that has exited stays down until the turn ends, and at least so long.
+	Length time.Duration
 	// period is the time from the start of one fault to the next, or 0 for a single fault.
 	period time.Duration
 }
 
-func (f *fault) repeats() bool { return f.period > 0 }
+func (f *Fault) Repeats() bool { return f.period > 0 }
 
-func (f *fault) endsProcess() bool { return f.kind == processStop || f.kind == processKill }
+func (f *Fault) endsProcess() bool { return f.kind == processStop || f.kind == processKill }
 
 // schedule returns the number of faults in a turn of at least the wanted length, and the length that they need.
-func (f *fault) schedule(wanted time.Duration) (count int, turn time.Duration) {
-	if !f.repeats() {
-		return 1, max(wanted, faultDelay+f.length+recoveryTime)
+func (f *Fault) schedule(wanted time.Duration) (count int, turn time.Duration) {
+	if !f.Repeats() {
+		return 1, max(wanted, faultDelay+f.Length+recoveryTime)
 	}
 	periods := (wanted + f.period - 1) / f.period
 	return int(periods), periods * f.period
@@ -49,7 +49,7 @@ func (f *fault) schedule(wanted time.Duration) (count int, turn time.Duration) {
 
 // injector applies a fault to one node, and records the outcome.
 type injector struct {
-	fault   *fault
+	fault   *Fault
 	host    *Host
 	node    int
 	outcome *FaultOutcome
@@ -84,16 +84,16 @@ func (in *injector) inject(ctx context.Context) (confirmed bool, err error) {
 	case processPause:
 		return in.pauseProcess(ctx)
 	case processStop:
-		return true, in.host.cluster().End(ctx, in.node, syscall.SIGTERM)
+		return true, in.host.Cluster().End(ctx, in.node, syscall.SIGTERM)
 	default:
-		return true, in.host.cluster().End(ctx, in.node, syscall.SIGKILL)
+		return true, in.host.Cluster().End(ctx, in.node, syscall.SIGKILL)
 	}
 }
 
 func (in *injector) stallDisk(ctx context.Context) (confirmed bool, err error) {
-	disk := in.host.disks[in.node]
+	disk := in.host.Disks[in.node]
 	err = disk.Stall(func() error {
-		interrupted := sleepFor(ctx, in.fault.length)
+		interrupted := sleepFor(ctx, in.fault.Length)
 		pending, err := disk.PendingWrites()
 		confirmed = pending > 0
 		return errors.Join(interrupted, err)
@@ -102,12 +102,12 @@ func (in *injector) stallDisk(ctx context.Context) (confirmed bool, err error) {
 }
 
 func (in *injector) pauseProcess(ctx context.Context) (confirmed bool, err error) {
-	pid := in.host.cluster().Brokers()[in.node]
+	pid := in.host.Cluster().Brokers()[in.node]
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		return false, err
 	}
-	interrupted := sleepFor(ctx, in.fault.length)
-	confirmed = isPaused(pid)
+	interrupted := sleepFor(ctx, in.fault.Length)
+	confirmed = IsPaused(pid)
 	return confirmed, errors.Join(interrupted, syscall.Kill(pid, syscall.SIGCONT))
 }
 

@@ -16,8 +16,8 @@ import (
 // electionTimeout is how long a change of leader may take.
 const electionTimeout = time.Minute
 
-// faultCluster is three nodes of mortard or Kafka, numbered from 0.
-type faultCluster interface {
+// Cluster is three nodes of mortard or Kafka, numbered from 0.
+type Cluster interface {
 	// Brokers returns the process id of each node.
 	Brokers() []int
 	// Leader waits until all nodes are in sync, and returns the leader of a topic with one partition.
@@ -32,37 +32,37 @@ type faultCluster interface {
 // spare broker 1, because it is also the controller, which has machines of its own in production.
 var kafkaFaultReplicas = []int32{2, 3, 1}
 
-// cluster returns the nodes of a host for faults.
-func (h *Host) cluster() faultCluster {
-	if k, ok := h.jvm.(*jvmpeer.Kafka); ok {
+// Cluster returns the nodes of a host for faults.
+func (h *Host) Cluster() Cluster {
+	if k, ok := h.JVM.(*jvmpeer.Kafka); ok {
 		return k
 	}
-	return mortardCluster{h.nodes}
+	return mortardCluster{h.Nodes}
 }
 
 // mountDisks puts the data directory of each node on a disk that can be stalled.
 func (h *Host) mountDisks(ctx context.Context, mib int) error {
-	for node := range h.key.nodes {
+	for node := range h.Key.Nodes {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		dir := nodeDataDir(h.dir, node)
-		if h.runs(kafkaProgram) {
-			dir = jvmpeer.KafkaDataDir(h.dir, node)
+		dir := nodeDataDir(h.Dir, node)
+		if h.Runs(KafkaProgram) {
+			dir = jvmpeer.KafkaDataDir(h.Dir, node)
 		}
 		disk, err := stalldisk.Mount(dir, mib)
 		if err != nil {
 			return err
 		}
-		h.disks = append(h.disks, disk)
+		h.Disks = append(h.Disks, disk)
 	}
 	return nil
 }
 
-// mortardCluster implements faultCluster.
+// mortardCluster implements Cluster.
 type mortardCluster struct{ nodes harness.Nodes }
 
-func (c mortardCluster) Brokers() []int { return nodePIDs(c.nodes) }
+func (c mortardCluster) Brokers() []int { return NodePIDs(c.nodes) }
 
 func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
@@ -75,7 +75,7 @@ func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, 
 		for id, n := range c.nodes {
 			role := harness.Follows
 			if id == node {
-				role = leadsInEpoch(&epoch)
+				role = LeadsInEpoch(&epoch)
 			}
 			if err := n.Probe(role); err != nil {
 				return err
@@ -86,8 +86,8 @@ func (c mortardCluster) Leader(ctx context.Context, _ string) (node, epoch int, 
 	return node, epoch, err
 }
 
-// leadsInEpoch returns harness.Leads, except that it also stores the leader's epoch.
-func leadsInEpoch(epoch *int) func(ok bool, state string) bool {
+// LeadsInEpoch returns harness.Leads, except that it also stores the leader's epoch.
+func LeadsInEpoch(epoch *int) func(ok bool, state string) bool {
 	return func(ok bool, state string) bool {
 		_, err := fmt.Sscanf(state, "leader of epoch %d", epoch)
 		return ok && err == nil
@@ -105,5 +105,5 @@ func (c mortardCluster) End(_ context.Context, node int, sig syscall.Signal) err
 
 func (c mortardCluster) Restart(node int) error { return c.nodes[node].Launch() }
 
-// checkDiskStalls returns an error if this machine cannot stall a disk.
-var checkDiskStalls = sync.OnceValue(stalldisk.Supported)
+// CheckDiskStalls returns an error if this machine cannot stall a disk.
+var CheckDiskStalls = sync.OnceValue(stalldisk.Supported)

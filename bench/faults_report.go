@@ -24,9 +24,9 @@ type faultLine struct {
 }
 
 // splitFaults divides results into those of the fault rows, and the others.
-func splitFaults(list []*group) (faults, others []*group) {
+func splitFaults(list []*Group) (faults, others []*Group) {
 	for _, g := range list {
-		if g.samples[0].Fault != nil {
+		if g.Samples[0].Fault != nil {
 			faults = append(faults, g)
 		} else {
 			others = append(others, g)
@@ -35,13 +35,13 @@ func splitFaults(list []*group) (faults, others []*group) {
 	return faults, others
 }
 
-func faultLines(list []*group) (lines []faultLine) {
-	eachResult(list, func(r *row, g *group) {
+func faultLines(list []*Group) (lines []faultLine) {
+	eachResult(list, func(r *Row, g *Group) {
 		l := faultLine{latencyLine: pooledLatency(g, wholeLatency)}
 		l.row = r
-		var baselines group
-		for _, s := range g.samples {
-			baselines.samples = append(baselines.samples, s.Fault.Baseline)
+		var baselines Group
+		for _, s := range g.Samples {
+			baselines.Samples = append(baselines.Samples, s.Fault.Baseline)
 			l.confirmed += s.Fault.Confirmed
 			if s.Fault.LeaderChanged {
 				l.leaderChanges++
@@ -51,7 +51,7 @@ func faultLines(list []*group) (lines []faultLine) {
 			}
 		}
 		l.baseline = pooledLatency(&baselines, wholeLatency)
-		l.baseline.row, l.baseline.system = r, g.system
+		l.baseline.row, l.baseline.system = r, g.System
 		lines = append(lines, l)
 	})
 	return lines
@@ -59,7 +59,7 @@ func faultLines(list []*group) (lines []faultLine) {
 
 // decisiveMicros returns the figure by which systems are ranked: the p99, or the longest wait for a single fault.
 func (l *faultLine) decisiveMicros() float64 {
-	if l.row.fault.repeats() {
+	if l.row.Fault.Repeats() {
 		return l.At(99)
 	}
 	return l.Max
@@ -67,7 +67,7 @@ func (l *faultLine) decisiveMicros() float64 {
 
 // losesTo reports whether the line is MortarMQ's, and one of some other systems did better in its row.
 func (l *faultLine) losesTo(all []faultLine, systems ...string) bool {
-	return systemNamed(l.system).broker.name == mortardName && slices.ContainsFunc(all, func(other faultLine) bool {
+	return Named(l.system).Broker.Name == Mortard && slices.ContainsFunc(all, func(other faultLine) bool {
 		return other.row == l.row && slices.Contains(systems, other.system) && other.decisiveMicros() > 0 &&
 			l.decisiveMicros() > leastDifference*other.decisiveMicros()
 	})
@@ -80,13 +80,13 @@ func (l *faultLine) remarks(all []faultLine) string {
 			remarks = append(remarks, remark)
 		}
 	}
-	addIf(l.losesTo(all, kafkaSystem, kafkaFlushSystem), "worse than Kafka")
-	addIf(l.losesTo(all, baseSystems[l.system]), "worse than the base")
+	addIf(l.losesTo(all, Kafka, KafkaFlush), "worse than Kafka")
+	addIf(l.losesTo(all, OnBase[l.system]), "worse than the base")
 	addIf(l.leaderChanges > 0, fmt.Sprintf("new leader in %d of %d", l.leaderChanges, l.turns))
 	addIf(l.baselineLeaderChanges > 0, "new leader in a baseline")
 	addIf(l.confirmed == 0, "no write waited")
 	addIf(l.remark() != "", l.remark())
-	addIf(l.baseline.Overloaded, overloadedText+" baseline")
+	addIf(l.baseline.Overloaded, OverloadedText+" baseline")
 	addIf(l.baseline.paused() || l.baseline.noisy(), noisyText+" baseline")
 	return strings.Join(remarks, ", ")
 }
@@ -97,7 +97,7 @@ func faultTable(lines []faultLine) benchreport.Table {
 	var latencies []latencyLine
 	for _, l := range lines {
 		baseline, faulty := l.baseline.At(99), l.At(99)
-		t.Rows = append(t.Rows, []string{l.row.title, l.row.titleOf(l.system), benchreport.Number(baseline / 1e3),
+		t.Rows = append(t.Rows, []string{l.row.Title, l.row.TitleOf(l.system), benchreport.Number(baseline / 1e3),
 			benchreport.Number(faulty / 1e3), benchreport.Number(faulty / baseline), benchreport.Number(l.Max / 1e3),
 			l.remarks(lines)})
 		latencies = append(latencies, l.latencyLine)
@@ -107,14 +107,14 @@ func faultTable(lines []faultLine) benchreport.Table {
 }
 
 // faultSections returns the section that the fault rows fill, if the run has any of them.
-func faultSections(env *Environment, list []*group) []pageSection {
+func faultSections(env *Environment, list []*Group) []pageSection {
 	lines := faultLines(list)
 	if len(lines) == 0 {
 		return nil
 	}
 	var short error
 	for _, l := range lines {
-		short = cmp.Or(short, requireExtent([]latencyLine{l.baseline}, l.row.defaultRounds, p99Messages))
+		short = cmp.Or(short, requireExtent([]latencyLine{l.baseline}, l.row.DefaultRounds, P99Messages))
 	}
 	table := faultTable(lines)
 	text := table.Markdown() + "\nTimes are in ms. " + table.Note + "\n" + machineSection(env)

@@ -22,12 +22,12 @@ func briefFaults(t *testing.T, names ...string) *Config {
 func TestFaults_AKilledLeaderIsReplacedAndEachMessageCountsOnce(t *testing.T) {
 	cfg := briefFaults(t, "fault-leader-kill")
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.fault.length = 0
+	st.Fault.Length = 0
 	a.runRow(t.Context(), st)
 	if len(a.samples) != 2 {
 		t.Fatalf("got %d samples and %v", len(a.samples), a.errs)
 	}
-	want := st.job.Messages(1100 * time.Millisecond) // the time before the fault, and that for the recovery
+	want := st.Job.Messages(1100 * time.Millisecond) // the time before the fault, and that for the recovery
 	for _, s := range a.samples {
 		if f := s.Fault; s.Messages != want || f.Count != 1 || !f.LeaderChanged || f.Baseline.Fault.Count != 0 {
 			t.Errorf("%s: %d of %d messages, and %+v", s.System, s.Messages, want, f)
@@ -36,27 +36,27 @@ func TestFaults_AKilledLeaderIsReplacedAndEachMessageCountsOnce(t *testing.T) {
 }
 
 func TestFaults_AnInterruptedFaultLeavesNothingBehind(t *testing.T) {
-	for name, isActive := range map[string]func(h *server, node int) bool{
-		"fault-leader-pause": func(h *server, node int) bool { return isPaused(h.cluster().Brokers()[node]) },
-		"fault-leader-device": func(h *server, node int) bool {
-			return h.nodes[node].Probe(func(ok bool, _ string) bool { return !ok }) == nil
+	for name, isActive := range map[string]func(h *Server, node int) bool{
+		"fault-leader-pause": func(h *Server, node int) bool { return IsPaused(h.Cluster().Brokers()[node]) },
+		"fault-leader-device": func(h *Server, node int) bool {
+			return h.Nodes[node].Probe(func(ok bool, _ string) bool { return !ok }) == nil
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg, before := briefFaults(t, name), children()
 			a, st := newTestArena(t, cfg), cfg.steps()[0]
-			if err := st.checkSupported(); err != nil {
+			if err := st.CheckSupported(); err != nil {
 				t.Skip(err)
 			}
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
-			st.fault.length = time.Minute
-			trial := st.trial
-			st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
+			st.Fault.Length = time.Minute
+			trial := st.Trial
+			st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
 				ended := make(chan error, 1)
 				go func() { ended <- trial(ctx, e, s) }()
 				await.True(t, "a node has the fault", func() bool {
-					return slices.ContainsFunc([]int{0, 1, 2}, func(node int) bool { return isActive(e.host, node) })
+					return slices.ContainsFunc([]int{0, 1, 2}, func(node int) bool { return isActive(e.Server, node) })
 				})
 				interrupt()
 				return <-ended
@@ -74,18 +74,18 @@ func TestFaults_AnInterruptedFaultLeavesNothingBehind(t *testing.T) {
 
 func TestSoakFaults_MeasuresEveryRow(t *testing.T) {
 	testsize.Soak(t)
-	if err := checkDiskStalls(); err != nil {
+	if err := CheckDiskStalls(); err != nil {
 		t.Skip(err)
 	}
-	isFailover := func(name string) bool { return slices.Contains(RowsIn(failoverSet), name) }
-	cfg := briefFaults(t, slices.DeleteFunc(RowsIn(faultsSet), isFailover)...)
+	isFailover := func(name string) bool { return slices.Contains(InSet(FailoverSet), name) }
+	cfg := briefFaults(t, slices.DeleteFunc(InSet(FaultsSet), isFailover)...)
 	cfg.Duration, cfg.DiskMiB = time.Second, 0
 	checkRun(t, cfg)
 }
 
 func TestFaults_UnsupportedRowsAreNamedAndLeftOut(t *testing.T) {
-	defer func(check func() error) { checkDiskStalls = check }(checkDiskStalls)
-	checkDiskStalls = func() error { return errors.New("needs root") }
+	defer func(check func() error) { CheckDiskStalls = check }(CheckDiskStalls)
+	CheckDiskStalls = func() error { return errors.New("needs root") }
 	cfg := briefFaults(t, "fault-leader-device", "fault-leader-kill")
 	if got := ReadEnvironment(cfg).Skipped; !slices.Equal(got, []string{"fault-leader-device: needs root"}) {
 		t.Errorf("left out: %q", got)

@@ -14,27 +14,27 @@ import (
 
 // withAndWithoutFault measures a turn with the row's fault, and its baseline. Each has a new topic and new clients.
 // Their order changes with the round, and no topic is deleted between them.
-func withAndWithoutFault(ctx context.Context, e *entrant, s *Sample) error {
-	s.Unsteady = e.host.isJava() && e.host.restarted
+func withAndWithoutFault(ctx context.Context, e *Entrant, s *Sample) error {
+	s.Unsteady = e.Server.IsJava() && e.Server.restarted
 	baseline := *s
 	baseline.Fault = &FaultOutcome{}
 	s.Fault = &FaultOutcome{Baseline: &baseline}
-	trials := []*faultTrial{{entrant: e, sample: &baseline}, {entrant: e, sample: s, fault: e.row.fault}}
-	order := turnOrder(trials, s.Round)
-	return e.withJob(ctx, func(first load.Job) error {
+	trials := []*faultTrial{{entrant: e, sample: &baseline}, {entrant: e, sample: s, fault: e.Row.Fault}}
+	order := TurnOrder(trials, s.Round)
+	return e.WithJob(ctx, func(first load.Job) error {
 		if err := order[0].run(ctx, first); err != nil {
 			return err
 		}
-		return e.withJob(ctx, func(second load.Job) error { return order[1].run(ctx, second) })
+		return e.WithJob(ctx, func(second load.Job) error { return order[1].run(ctx, second) })
 	})
 }
 
 // faultTrial is one turn of a row with a fault.
 type faultTrial struct {
-	entrant *entrant
+	entrant *Entrant
 	sample  *Sample
 	// fault is nil for the baseline.
-	fault    *fault
+	fault    *Fault
 	progress atomic.Uint64
 }
 
@@ -43,21 +43,21 @@ func (t *faultTrial) run(ctx context.Context, job load.Job) error {
 	if t.fault != nil {
 		count, job.Duration = t.fault.schedule(job.Duration)
 	}
-	job.Group = t.entrant.newName()
+	job.Group = t.entrant.NewName()
 	job.Meter = func(timed func() error) error { return t.meter(ctx, job.Topic, count, timed) }
-	res, err := t.entrant.client.Run(ctx, job, &t.progress)
+	res, err := t.entrant.Client.Run(ctx, job, &t.progress)
 	if err != nil {
 		return err
 	}
-	t.sample.setResult(res)
+	t.sample.SetResult(res)
 	if t.fault == nil {
 		return nil
 	}
-	if !t.fault.repeats() {
+	if !t.fault.Repeats() {
 		t.sample.Overloaded = false // the queue grew because of the outage
 	}
 	// Kafka may write nothing during a stall if it does not flush, or lacks CPU time. The report says so.
-	mayBeIdle := t.fault.kind == diskStall && t.entrant.host.isJava()
+	mayBeIdle := t.fault.kind == diskStall && t.entrant.Server.IsJava()
 	if t.sample.Fault.Confirmed == 0 && !mayBeIdle {
 		return errors.New("the fault did not take effect: no write waited, or the process did not pause")
 	}
@@ -69,14 +69,14 @@ func (t *faultTrial) run(ctx context.Context, job load.Job) error {
 
 // meter runs the timed part of the job beside count faults, and waits until the cluster has recovered.
 func (t *faultTrial) meter(ctx context.Context, topic load.Topic, count int, timed func() error) error {
-	h := t.entrant.host
-	leader, epoch, err := h.cluster().Leader(ctx, topic.Name)
+	h := t.entrant.Server
+	leader, epoch, err := h.Cluster().Leader(ctx, topic.Name)
 	if err != nil {
 		return err
 	}
 	in := &injector{fault: t.fault, host: h.Host, node: leader, outcome: t.sample.Fault}
 	if t.fault != nil && t.fault.follower {
-		in.node = (leader + 1) % t.entrant.row.nodes
+		in.node = (leader + 1) % t.entrant.Row.Nodes
 	}
 	err = t.watchMachine(ctx, func() error {
 		both, ctx := errgroup.WithContext(ctx)
@@ -89,11 +89,11 @@ func (t *faultTrial) meter(ctx context.Context, topic load.Topic, count int, tim
 	}
 	if t.fault != nil && t.fault.endsProcess() {
 		h.restarted = true
-		if err := h.cluster().Restart(in.node); err != nil {
+		if err := h.Cluster().Restart(in.node); err != nil {
 			return err
 		}
 	}
-	_, epochAfter, err := h.cluster().Leader(ctx, topic.Name)
+	_, epochAfter, err := h.Cluster().Leader(ctx, topic.Name)
 	t.sample.Fault.LeaderChanged = epochAfter != epoch
 	return err
 }
@@ -102,14 +102,14 @@ func (t *faultTrial) meter(ctx context.Context, topic load.Topic, count int, tim
 func (t *faultTrial) watchMachine(ctx context.Context, fn func() error) error {
 	runtime.GC() // the garbage of the setup
 	return withPauseProbe(ctx, t.sample, func() error {
-		return measureMachine(t.sample, t.progress.Load, fn)
+		return MeasureMachine(t.sample, t.progress.Load, fn)
 	})
 }
 
 // checkStored reads the topic again, since a new leader could lack messages that the old one has delivered.
 func (t *faultTrial) checkStored(ctx context.Context, job load.Job, count uint64) error {
-	stored := load.Job{Kind: load.Drain, Topic: job.Topic, Group: t.entrant.newName(), Size: job.Size, Count: count}
-	if _, err := t.entrant.client.Run(ctx, stored, new(atomic.Uint64)); err != nil {
+	stored := load.Job{Kind: load.Drain, Topic: job.Topic, Group: t.entrant.NewName(), Size: job.Size, Count: count}
+	if _, err := t.entrant.Client.Run(ctx, stored, new(atomic.Uint64)); err != nil {
 		return fmt.Errorf("read the acknowledged messages from the new leader: %w", err)
 	}
 	return nil

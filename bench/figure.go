@@ -2,58 +2,58 @@ package bench
 
 import "github.com/mortarmq/mortarmq/bench/internal/load"
 
-// leastPairs is the fewest pairs of turns from which a ratio is reported.
-const leastPairs = 3
+// LeastPairs is the fewest pairs of turns from which a ratio is reported.
+const LeastPairs = 3
 
-// direction says which values of a figure are better.
-type direction float64
+// Direction says which values of a figure are better.
+type Direction float64
 
 // The directions.
 const (
-	higher direction = 1
-	lower  direction = -1
+	Higher Direction = 1
+	Lower  Direction = -1
 )
 
-// figure is a number that is taken from each turn of a row. It is 0 if the turn lacks it.
-type figure struct {
-	name  string
-	value func(*Sample) float64
-	good  direction
+// Figure is a number that is taken from each turn of a row. It is 0 if the turn lacks it.
+type Figure struct {
+	Name  string
+	Value func(*Sample) float64
+	Good  Direction
 }
 
 // The names of the figures that are percentiles.
 const (
-	p50Figure  = "p50 ms"
-	p99Figure  = "p99 ms"
-	p999Figure = "p99.9 ms"
+	P50Figure  = "p50 ms"
+	P99Figure  = "p99 ms"
+	P999Figure = "p99.9 ms"
 )
 
-func percentileFigures() []figure {
-	return []figure{
-		{p50Figure, percentile(50), lower}, {p99Figure, percentile(99), lower}, {p999Figure, percentile(99.9), lower},
+func percentileFigures() []Figure {
+	return []Figure{
+		{P50Figure, Percentile(50), Lower}, {P99Figure, Percentile(99), Lower}, {P999Figure, Percentile(99.9), Lower},
 	}
 }
 
-// measuresLatency reports whether the row's figures are latencies and not rates.
-func (r *row) measuresLatency() bool { return r.job.Rate > 0 || r.job.Kind == load.Single }
+// MeasuresLatency reports whether the row's figures are latencies and not rates.
+func (r *Row) MeasuresLatency() bool { return r.Job.Rate > 0 || r.Job.Kind == load.Single }
 
-// measuresThroughput reports whether the row's figures are a rate and its CPU time.
-func (r *row) measuresThroughput() bool { return r.figures == nil && !r.measuresLatency() }
+// MeasuresThroughput reports whether the row's figures are a rate and its CPU time.
+func (r *Row) MeasuresThroughput() bool { return r.Figures == nil && !r.MeasuresLatency() }
 
-// compared returns the figures by which systems are compared in the row.
-func (r *row) compared() []figure {
-	if r.figures != nil {
-		return r.figures
+// Compared returns the figures by which systems are compared in the row.
+func (r *Row) Compared() []Figure {
+	if r.Figures != nil {
+		return r.Figures
 	}
-	if !r.measuresLatency() {
-		return []figure{{"msgs/s", msgsPerSec, higher}, {"CPU s/GB", cpuPerGB, lower}}
+	if !r.MeasuresLatency() {
+		return []Figure{{"msgs/s", MsgsPerSec, Higher}, {"CPU s/GB", CPUPerGB, Lower}}
 	}
 	list := percentileFigures()
-	if r.job.Producers > 1 && r.job.Rate == 0 {
-		list = append(list, figure{"msgs/s", msgsPerSec, higher})
+	if r.Job.Producers > 1 && r.Job.Rate == 0 {
+		list = append(list, Figure{"msgs/s", MsgsPerSec, Higher})
 	}
-	return append(list, figure{"CPU µs/msg", cpu, lower})
+	return append(list, Figure{"CPU µs/msg", CPU, Lower})
 }
 
-// p99Messages leave 10 samples beyond the p99.
-const p99Messages = 1000
+// P99Messages leave 10 samples beyond the p99.
+const P99Messages = 1000

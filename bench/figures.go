@@ -2,29 +2,29 @@ package bench
 
 // The functions of this file take a figure from a turn. It is 0 if the turn lacks it.
 
-func msgsPerSec(s *Sample) float64 { return s.MsgsPerSec }
+func MsgsPerSec(s *Sample) float64 { return s.MsgsPerSec }
 
-func mbPerSec(s *Sample) float64 { return s.MBPerSec }
+func MBPerSec(s *Sample) float64 { return s.MBPerSec }
 
-// cpu is the servers' CPU time in µs per message.
-func cpu(s *Sample) float64 { return s.CPUSecondsPerMillion }
+// CPU is the servers' CPU time in µs per message.
+func CPU(s *Sample) float64 { return s.CPUSecondsPerMillion }
 
-// cpuPerGB is the servers' CPU time in s/GB.
-func cpuPerGB(s *Sample) float64 { return cpu(s) * 1000 / float64(s.Size) }
+// CPUPerGB is the servers' CPU time in s/GB.
+func CPUPerGB(s *Sample) float64 { return CPU(s) * 1000 / float64(s.Size) }
 
-// threadPerGB is the CPU time of the busiest thread in s/GB.
-func threadPerGB(s *Sample) float64 { return s.ThreadSecondsPerMillion * 1000 / float64(s.Size) }
+// ThreadPerGB is the CPU time of the busiest thread in s/GB.
+func ThreadPerGB(s *Sample) float64 { return s.ThreadSecondsPerMillion * 1000 / float64(s.Size) }
 
-// rss is the servers' peak memory in MB.
-func rss(s *Sample) float64 { return float64(s.PeakRSSBytes) / 1e6 }
+// RSS is the servers' peak memory in MB.
+func RSS(s *Sample) float64 { return float64(s.PeakRSSBytes) / 1e6 }
 
-// value takes one of Sample.Values.
-func value(name string) func(*Sample) float64 {
+// Value takes one of Sample.Values.
+func Value(name string) func(*Sample) float64 {
 	return func(s *Sample) float64 { return s.Values[name] }
 }
 
-// percentile takes a percentile of the latency in ms. It is 0 if the turn has too few messages for it.
-func percentile(p float64) func(*Sample) float64 {
+// Percentile takes a percentile of the latency in ms. It is 0 if the turn has too few messages for it.
+func Percentile(p float64) func(*Sample) float64 {
 	return latency(func(q *Quantiles) float64 { return q.latency().At(p) / 1000 })
 }
 
@@ -39,8 +39,8 @@ func latency(f func(*Quantiles) float64) func(*Sample) float64 {
 
 // These are in µs, however few messages the turn has.
 var (
-	p50  = latency(func(q *Quantiles) float64 { return q.P50 })
-	p99  = latency(func(q *Quantiles) float64 { return q.P99 })
-	p999 = latency(func(q *Quantiles) float64 { return q.P999 })
-	pMax = latency(func(q *Quantiles) float64 { return q.Max })
+	P50  = latency(func(q *Quantiles) float64 { return q.P50 })
+	P99  = latency(func(q *Quantiles) float64 { return q.P99 })
+	P999 = latency(func(q *Quantiles) float64 { return q.P999 })
+	PMax = latency(func(q *Quantiles) float64 { return q.Max })
 )

@@ -26,8 +26,8 @@ type Environment struct {
 	// Skipped are the selected systems and rows that cannot run, as "name: reason".
 	Skipped []string `json:",omitempty"`
 
-	// repeated says that this is the less favorable of two runs.
-	repeated bool `json:"-"`
+	// Repeated says that this is the less favorable of two runs.
+	Repeated bool `json:"-"`
 }
 
 // String is the heading of a report.

@@ -45,14 +45,14 @@ func TestWriteJSONLines_OneObjectPerLine(t *testing.T) {
 func TestSpread_MedianOfEvenCountIsTheMean(t *testing.T) {
 	for _, tt := range []struct {
 		in   []float64
-		want spread
+		want Spread
 	}{
-		{nil, spread{}},
-		{[]float64{3}, spread{3, 3, 3}},
-		{[]float64{9, 1, 2}, spread{2, 1, 9}},
-		{[]float64{4, 1, 2, 9}, spread{3, 1, 9}},
+		{nil, Spread{}},
+		{[]float64{3}, Spread{3, 3, 3}},
+		{[]float64{9, 1, 2}, Spread{2, 1, 9}},
+		{[]float64{4, 1, 2, 9}, Spread{3, 1, 9}},
 	} {
-		if got := spreadOf(tt.in); got != tt.want {
+		if got := SpreadOf(tt.in); got != tt.want {
 			t.Errorf("spread of %v is %v, want %v", tt.in, got, tt.want)
 		}
 	}

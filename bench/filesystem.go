@@ -18,8 +18,8 @@ type mount struct {
 	options             []string
 }
 
-// fileSystem names the mount that holds dir, and after a semicolon its traits. It returns "" if it finds none.
-func fileSystem(dir string) string {
+// FileSystem names the mount that holds dir, and after a semicolon its traits. It returns "" if it finds none.
+func FileSystem(dir string) string {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return ""
@@ -102,8 +102,8 @@ func InMemory(dir string) bool {
 	return unix.Statfs(dir, &st) == nil && (uint32(st.Type) == unix.TMPFS_MAGIC || uint32(st.Type) == unix.RAMFS_MAGIC)
 }
 
-// freeBytes returns the free space of dir's file system.
-func freeBytes(dir string) (int64, error) {
+// FreeBytes returns the free space of dir's file system.
+func FreeBytes(dir string) (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, err
@@ -111,8 +111,8 @@ func freeBytes(dir string) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-// flushFileSystem writes the dirty pages of the file system that holds path.
-func flushFileSystem(path string) error {
+// FlushFileSystem writes the dirty pages of the file system that holds path.
+func FlushFileSystem(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

@@ -14,16 +14,16 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/floor"
 )
 
-// floorRole is the role of the child that calls serveFloor.
-const floorRole = "floor"
+// FloorRole is the role of the child that calls ServeFloor.
+const FloorRole = "floor"
 
 // startFloor starts the floor in a process of its own, so that its CPU time can be measured like a broker's.
 func (h *Host) startFloor(ctx context.Context, fileBytes int64) error {
-	path := filepath.Join(h.dir, "log")
+	path := filepath.Join(h.Dir, "log")
 	if err := prepareZeroed(path, fileBytes); err != nil {
 		return err
 	}
-	cmd, err := child.Command(ctx, floorRole, path)
+	cmd, err := child.Command(ctx, FloorRole, path)
 	if err != nil {
 		return err
 	}
@@ -35,15 +35,15 @@ func (h *Host) startFloor(ctx context.Context, fileBytes int64) error {
 		return err
 	}
 	h.process = &serverProcess{cmd}
-	if _, err := fmt.Fscanln(out, &h.addr); err != nil {
+	if _, err := fmt.Fscanln(out, &h.Addr); err != nil {
 		h.process.stop()
 		return fmt.Errorf("the floor did not start: %w", err)
 	}
 	return nil
 }
 
-// serveFloor prints its address, and serves until the process is killed. path is a prepared file.
-func serveFloor(path string) error {
+// ServeFloor prints its address, and serves until the process is killed. path is a prepared file.
+func ServeFloor(path string) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err

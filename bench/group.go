@@ -2,85 +2,85 @@ package bench
 
 import "slices"
 
-// spread is the median and the range of a figure over the rounds.
-type spread struct{ median, low, high float64 }
+// Spread is the median and the range of a figure over the rounds.
+type Spread struct{ Median, Low, High float64 }
 
-// spreadOf returns zeros if there are no values.
-func spreadOf(values []float64) spread {
+// SpreadOf returns zeros if there are no values.
+func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
-		return spread{}
+		return Spread{}
 	}
 	v := slices.Sorted(slices.Values(values))
 	m := v[len(v)/2]
 	if len(v)%2 == 0 {
 		m = (v[len(v)/2-1] + m) / 2
 	}
-	return spread{m, v[0], v[len(v)-1]}
+	return Spread{m, v[0], v[len(v)-1]}
 }
 
 // String gives the median, and the range where there is one.
-func (s spread) String() string {
-	if num(s.low) == num(s.high) {
-		return num(s.median)
+func (s Spread) String() string {
+	if Num(s.Low) == Num(s.High) {
+		return Num(s.Median)
 	}
-	return num(s.median) + " (" + num(s.low) + "-" + num(s.high) + ")"
+	return Num(s.Median) + " (" + Num(s.Low) + "-" + Num(s.High) + ")"
 }
 
-// group holds the turns of one system in one row.
-type group struct {
-	row, system string
-	samples     []*Sample
-	// repeat is the same row and system in a second run, if a page is written from two.
-	repeat *group
+// Group holds the turns of one system in one row.
+type Group struct {
+	Row, System string
+	Samples     []*Sample
+	// Repeat is the same row and system in a second run, if a page is written from two.
+	Repeat *Group
 }
 
-// groups gathers the samples of each system in each row, in the order of the run.
-func groups(samples []Sample) (list []*group) {
+// Groups gathers the samples of each system in each row, in the order of the run.
+func Groups(samples []Sample) (list []*Group) {
 	for i := range samples {
 		s := &samples[i]
-		g := find(list, s.Row, s.System)
+		g := Find(list, s.Row, s.System)
 		if g == nil {
-			g = &group{row: s.Row, system: s.System}
+			g = &Group{Row: s.Row, System: s.System}
 			list = append(list, g)
 		}
-		g.samples = append(g.samples, s)
+		g.Samples = append(g.Samples, s)
 	}
 	return list
 }
 
-// find returns the group of a system in a row, or nil if it was not measured.
-func find(list []*group, row, system string) *group {
+// Find returns the group of a system in a row, or nil if it was not measured.
+func Find(list []*Group, row, system string) *Group {
 	for _, g := range list {
-		if g.row == row && g.system == system {
+		if g.Row == row && g.System == system {
 			return g
 		}
 	}
 	return nil
 }
 
-// spread returns the median and the range of a figure over the turns.
-func (g *group) spread(f func(*Sample) float64) spread {
+// Spread returns the median and the range of a figure over the turns.
+func (g *Group) Spread(f func(*Sample) float64) Spread {
 	var v []float64
-	for _, s := range g.samples {
+	for _, s := range g.Samples {
 		v = append(v, f(s))
 	}
-	return spreadOf(v)
+	return SpreadOf(v)
 }
 
-// overloaded reports whether at least half of the turns were, so that the median may be such a turn's.
-func (g *group) overloaded() bool {
+// Overloaded reports whether at least half of the turns were, so that the median may be such a turn's.
+func (g *Group) Overloaded() bool {
 	n := 0
-	for _, s := range g.samples {
+	for _, s := range g.Samples {
 		if s.Overloaded {
 			n++
 		}
 	}
-	return 2*n >= len(g.samples)
+	return 2*n >= len(g.Samples)
 }
 
-// pooledPauses returns the pauses of all turns. It returns none unless every turn was watched.
-func (g *group) pooledPauses() (all Pauses) {
-	for _, s := range g.samples {
+// PooledPauses returns the pauses of all turns. It returns none unless every turn was watched.
+func (g *Group) PooledPauses() (all Pauses) {
+	for _, s := range g.Samples {
 		if s.Pauses == nil {
 			return Pauses{}
 		}

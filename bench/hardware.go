@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// machineTimes reads the first line of /proc/stat (proc(5)): user, nice, system, idle, iowait, irq, softirq, steal in
+// Times reads the first line of /proc/stat (proc(5)): user, nice, system, idle, iowait, irq, softirq, steal in
 // ticks of 10 ms.
-func machineTimes() (busy, idle, stolen float64, err error) {
+func Times() (busy, idle, stolen float64, err error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, 0, 0, err
@@ -39,8 +39,8 @@ func machineTimes() (busy, idle, stolen float64, err error) {
 	return busy, idle, stolen, nil
 }
 
-// memoryBytes returns the machine's memory, or 0 if it is unknown.
-func memoryBytes() int64 {
+// MemoryBytes returns the machine's memory, or 0 if it is unknown.
+func MemoryBytes() int64 {
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) != nil {
 		return 0
@@ -48,8 +48,8 @@ func memoryBytes() int64 {
 	return int64(info.Totalram * uint64(info.Unit))
 }
 
-// cpuModel returns the name of the processor, or "" if it is unknown.
-func cpuModel() string {
+// CPUModel returns the name of the processor, or "" if it is unknown.
+func CPUModel() string {
 	text, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
 		return ""

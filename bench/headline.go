@@ -6,22 +6,22 @@ import (
 	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-const headlineTurns = 5
+const HeadlineTurns = 5
 
-// headlineSystems all have the same client.
-var headlineSystems = []string{franzSystem, kafkaFlushSystem, kafkaSystem}
+// HeadlineSystems all have the same client.
+var HeadlineSystems = []string{Franz, KafkaFlush, Kafka}
 
-// headlineSteadyRow and headlineStallRow are short enough to be run twice.
-func headlineSteadyRow() *row {
-	return &row{name: "headline-steady", title: "Steady, 1 node, 1,000/s", job: load.Job{Kind: load.Deliver, Rate: 1000},
-		systems: headlineSystems, turnLength: 5 * time.Second, defaultRounds: headlineTurns,
-		sets: []string{headlineSet}, extra: true}
+// HeadlineSteadyRow and HeadlineStallRow are short enough to be run twice.
+func HeadlineSteadyRow() *Row {
+	return &Row{Name: "headline-steady", Title: "Steady, 1 node, 1,000/s", Job: load.Job{Kind: load.Deliver, Rate: 1000},
+		Systems: HeadlineSystems, TurnLength: 5 * time.Second, DefaultRounds: HeadlineTurns,
+		sets: []string{HeadlineSet}, Extra: true}
 }
 
-func headlineStallRow() *row {
-	return &row{name: "headline-stall", title: "Stalling disk, 3 nodes, 300/s", trial: withAndWithoutFault,
-		fault: &fault{kind: diskStall, length: 150 * time.Millisecond, period: time.Second},
-		job:   load.Job{Kind: load.Deliver, Rate: lowStallRate, Failover: true}, nodes: 3, partitions: 1,
-		systems: headlineSystems, turnLength: faultTurn(lowStallRate), defaultRounds: headlineTurns,
-		sets: []string{headlineSet}, extra: true}
+func HeadlineStallRow() *Row {
+	return &Row{Name: "headline-stall", Title: "Stalling disk, 3 nodes, 300/s", Trial: withAndWithoutFault,
+		Fault: &Fault{kind: diskStall, Length: 150 * time.Millisecond, period: time.Second},
+		Job:   load.Job{Kind: load.Deliver, Rate: lowStallRate, Failover: true}, Nodes: 3, Partitions: 1,
+		Systems: HeadlineSystems, TurnLength: faultTurn(lowStallRate), DefaultRounds: HeadlineTurns,
+		sets: []string{HeadlineSet}, Extra: true}
 }

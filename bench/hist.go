@@ -54,8 +54,8 @@ func (q *Quantiles) latency() benchreport.Latency {
 	return benchreport.Latency{Curve: q.Curve, Max: q.Max}
 }
 
-// quantiles returns nil if h is empty.
-func quantiles(h *hdrhistogram.Histogram) *Quantiles {
+// QuantilesOf returns nil if h is empty.
+func QuantilesOf(h *hdrhistogram.Histogram) *Quantiles {
 	if h.TotalCount() == 0 {
 		return nil
 	}
@@ -64,8 +64,8 @@ func quantiles(h *hdrhistogram.Histogram) *Quantiles {
 	return &Quantiles{P50: us(50), P90: us(90), P99: us(99), P999: us(99.9), Max: l.Max, Curve: l.Curve}
 }
 
-// poolableQuantiles is quantiles with the histogram. It returns nil if h is nil or empty.
-func poolableQuantiles(h *hdrhistogram.Histogram) *Quantiles {
+// PoolableQuantiles is quantiles with the histogram. It returns nil if h is nil or empty.
+func PoolableQuantiles(h *hdrhistogram.Histogram) *Quantiles {
 	if h == nil || h.TotalCount() == 0 {
 		return nil
 	}
@@ -73,14 +73,14 @@ func poolableQuantiles(h *hdrhistogram.Histogram) *Quantiles {
 	if err != nil {
 		panic(err) // it writes only to memory
 	}
-	q := quantiles(h)
+	q := QuantilesOf(h)
 	q.Histogram = &Histogram{encoded}
 	return q
 }
 
-// pool returns the distribution of the messages of all turns, and their number. For saved results that have no
+// Pool returns the distribution of the messages of all turns, and their number. For saved results that have no
 // histograms, it returns the median of each percentile, and 0.
-func pool(turns []*Quantiles) (l benchreport.Latency, messages int64) {
+func Pool(turns []*Quantiles) (l benchreport.Latency, messages int64) {
 	if slices.ContainsFunc(turns, func(q *Quantiles) bool { return q.Histogram == nil }) {
 		var curves []benchreport.Latency
 		for _, q := range turns {

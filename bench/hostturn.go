@@ -12,19 +12,19 @@ import (
 	"time"
 )
 
-// use runs fn, whose context ends if the broker exits. Afterward, the broker's background work is given time to end, so
+// Use runs fn, whose context ends if the broker exits. Afterward, the broker's background work is given time to end, so
 // that it slows no other broker. RocketMQ is suspended between its turns, because it uses CPU time even when idle.
-func (h *Host) use(ctx context.Context, fn func(context.Context) error) error {
+func (h *Host) Use(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	if h.runs(rocketProgram) {
-		h.jvm.Signal(syscall.SIGCONT)
-		defer h.jvm.Signal(syscall.SIGSTOP)
+	if h.Runs(RocketMQProgram) {
+		h.JVM.Signal(syscall.SIGCONT)
+		defer h.JVM.Signal(syscall.SIGSTOP)
 	}
-	if h.jvm != nil {
-		defer context.AfterFunc(h.jvm.Alive(), func() { cancel(context.Cause(h.jvm.Alive())) })()
+	if h.JVM != nil {
+		defer context.AfterFunc(h.JVM.Alive(), func() { cancel(context.Cause(h.JVM.Alive())) })()
 	}
-	for _, d := range h.daemons() {
+	for _, d := range h.Daemons() {
 		go func() {
 			select {
 			case <-d.Exited():
@@ -38,41 +38,41 @@ func (h *Host) use(ctx context.Context, fn func(context.Context) error) error {
 	if err := fn(ctx); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	if h.isMortard() { // removing the files of the turn's topics takes too little CPU time for settle to notice
-		if err := h.awaitShrunk(ctx, math.MaxInt64); err != nil {
+	if h.IsMortard() { // removing the files of the turn's topics takes too little CPU time for settle to notice
+		if err := h.AwaitShrunk(ctx, math.MaxInt64); err != nil {
 			return err
 		}
 	}
-	return h.settle()
+	return h.Settle()
 }
 
-// settle flushes the dirty pages of a Java broker or a model, and waits until the broker is idle.
-func (h *Host) settle() error {
-	if h.isJava() || h.runs(modelProgram) {
-		if err := h.flush(); err != nil {
+// Settle flushes the dirty pages of a Java broker or a model, and waits until the broker is idle.
+func (h *Host) Settle() error {
+	if h.IsJava() || h.Runs(ModelProgram) {
+		if err := h.Flush(); err != nil {
 			return err
 		}
 	}
-	return h.awaitIdle()
+	return h.AwaitIdle()
 }
 
-// flush writes the dirty pages of the host's file systems.
-func (h *Host) flush() (err error) {
-	for _, disk := range h.disks {
-		err = errors.Join(err, flushFileSystem(disk.Dir()))
+// Flush writes the dirty pages of the host's file systems.
+func (h *Host) Flush() (err error) {
+	for _, disk := range h.Disks {
+		err = errors.Join(err, FlushFileSystem(disk.Dir()))
 	}
-	return errors.Join(err, flushFileSystem(h.dir))
+	return errors.Join(err, FlushFileSystem(h.Dir))
 }
 
-// awaitIdle waits up to a second until the broker is nearly idle.
-func (h *Host) awaitIdle() error {
+// AwaitIdle waits up to a second until the broker is nearly idle.
+func (h *Host) AwaitIdle() error {
 	const interval = 30 * time.Millisecond
 	for range time.Second / interval {
-		used, err := cpuDuring(h.pids(), func() error {
+		used, err := CPUDuring(h.PIDs(), func() error {
 			time.Sleep(interval)
 			return nil
 		})
-		if err != nil || used.total < interval/10 {
+		if err != nil || used.Total < interval/10 {
 			return err
 		}
 	}
@@ -85,9 +85,9 @@ const (
 	removalPoll  = 60 * time.Millisecond
 )
 
-// storedBytes returns the size of the host's files, without the journal files, which are reused.
-func (h *Host) storedBytes() (sum int64) {
-	_ = filepath.Walk(h.dir, func(path string, info fs.FileInfo, err error) error {
+// StoredBytes returns the size of the host's files, without the journal files, which are reused.
+func (h *Host) StoredBytes() (sum int64) {
+	_ = filepath.Walk(h.Dir, func(path string, info fs.FileInfo, err error) error {
 		if err == nil && filepath.Ext(path) != ".mmj" { // a file may vanish meanwhile
 			sum += info.Size()
 		}
@@ -96,13 +96,13 @@ func (h *Host) storedBytes() (sum int64) {
 	return sum
 }
 
-// awaitShrunk waits until the host's files have at most so many bytes and have stopped shrinking.
-func (h *Host) awaitShrunk(ctx context.Context, most int64) error {
-	size := h.storedBytes()
+// AwaitShrunk waits until the host's files have at most so many bytes and have stopped shrinking.
+func (h *Host) AwaitShrunk(ctx context.Context, most int64) error {
+	size := h.StoredBytes()
 	for began := time.Now(); time.Since(began) < removalLimit; {
 		time.Sleep(removalPoll)
 		before := size
-		size = h.storedBytes()
+		size = h.StoredBytes()
 		if (size <= most && size >= before) || ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -16,18 +16,18 @@ const rocketFreeBytes = 30e9
 
 // installers download a peer, once per process, and return its version.
 var installers = map[string]func() (string, error){
-	kafkaSystem: sync.OnceValues(jvmpeer.InstallKafka),
-	viaJava:     sync.OnceValues(jvmpeer.InstallProducer),
-	natsSystem:  sync.OnceValues(installNATS),
-	rocketName:  sync.OnceValues(jvmpeer.InstallRocketMQ),
+	Kafka:      sync.OnceValues(jvmpeer.InstallKafka),
+	viaJava:    sync.OnceValues(jvmpeer.InstallProducer),
+	NATS:       sync.OnceValues(InstallNATS),
+	rocketName: sync.OnceValues(jvmpeer.InstallRocketMQ),
 }
 
-// install installs a system's broker if it is a peer, and returns its version. The error says why it cannot run with its
+// Install installs a system's broker if it is a peer, and returns its version. The error says why it cannot run with its
 // data in dir.
-func install(name string, o *Options, dir string) (version string, err error) {
+func Install(name string, o *Options, dir string) (version string, err error) {
 	product, _, _ := strings.Cut(name, "-")
-	switch free, err := freeBytes(dir); {
-	case isBase(name) && o.Base == "":
+	switch free, err := FreeBytes(dir); {
+	case IsBase(name) && o.Base == "":
 		return "", errors.New("no --base was given")
 	case strings.HasPrefix(name, modelName):
 		return "", checkModel(o.Model)

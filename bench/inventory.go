@@ -33,8 +33,8 @@ var rowInventory = []inventoryEntry{
 	{"steady-deletion", "steady-4, while retention deletes 1 GiB of another topic."},
 	{"steady-expiring", "steady-1000 with a retention of 10 s, so that every partition starts and deletes segments."},
 	{"steady-*", "Two minutes of 1,000 messages/s over so many partitions, on one node or three."},
-	{tmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
-	{preadRow, "delivery-1000 without io_uring."},
+	{TmpfsRow, "delivery-1000 with the data in /dev/shm: the software's own latency."},
+	{PreadRow, "delivery-1000 without io_uring."},
 	{"trace-*", "delivery-100000 beside an independent writer, with a line for each turn."},
 	{"headline-*", "Latency beside Kafka's: on one node, and with a stalling disk as root."},
 	{"backlog-100b backlog-1k", "A new consumer group reads a cached backlog. RocketMQ's is a quarter of the size."},
@@ -69,19 +69,19 @@ var rowInventory = []inventoryEntry{
 	{"fault-*-pause", "One of three processes is paused for 3 s."},
 	{"fault-leader-stop fault-leader-kill", "The leader gets SIGTERM or SIGKILL."},
 	{"fault-*-lease-*", "Go and JavaScript applications lose their leader. It needs Node.js."},
-	{idleClientsRow, "What 10,000 idle consumers cost three nodes, and how soon they are back after a failover."},
+	{IdleClientsRow, "What 10,000 idle consumers cost three nodes, and how soon they are back after a failover."},
 }
 
 // WriteInventory prints what can be measured: the rows, their sets and the systems.
 func WriteInventory(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString("Rows, for ROWS= or --rows\n")
-	describe(&b, rowInventory, VersusRows())
+	describe(&b, rowInventory, Names())
 	b.WriteString("\nA * in a name matches any text.\n")
 	for _, set := range SetNames() {
-		b.WriteString("\nROWS=" + set + " selects\n" + nameLines(RowsIn(set)))
+		b.WriteString("\nROWS=" + set + " selects\n" + nameLines(InSet(set)))
 	}
-	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(VersusSystems()))
+	b.WriteString("\nSystems of the rows, for --systems\n" + nameLines(SystemNames()))
 	_, err := io.WriteString(w, b.String())
 	return err
 }

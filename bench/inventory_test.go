@@ -7,7 +7,7 @@ import (
 )
 
 func TestInventory_DescribesExactlyWhatExists(t *testing.T) {
-	names := VersusRows()
+	names := Names()
 	for _, name := range names {
 		if !slices.ContainsFunc(rowInventory, func(e inventoryEntry) bool { return e.matches(name) }) {
 			t.Errorf("%s has no description", name)
@@ -24,14 +24,14 @@ func TestInventory_DescribesExactlyWhatExists(t *testing.T) {
 
 func TestRows_HaveDistinctNamesAndKnownSystems(t *testing.T) {
 	taken := SetNames()
-	for _, r := range versusRows() {
-		if slices.Contains(taken, r.name) {
-			t.Errorf("%s also names another row or a set", r.name)
+	for _, r := range All() {
+		if slices.Contains(taken, r.Name) {
+			t.Errorf("%s also names another row or a set", r.Name)
 		}
-		taken = append(taken, r.name)
-		for _, name := range r.systems {
-			if !slices.Contains(VersusSystems(), name) {
-				t.Errorf("%s has the unknown system %s", r.name, name)
+		taken = append(taken, r.Name)
+		for _, name := range r.Systems {
+			if !slices.Contains(SystemNames(), name) {
+				t.Errorf("%s has the unknown system %s", r.Name, name)
 			}
 		}
 	}

@@ -20,23 +20,23 @@ const (
 )
 
 // jobRows returns the rows of a work queue.
-func jobRows() []*row {
-	rows := []*row{
-		{name: "jobs-flow", title: "Jobs, full speed", job: load.Job{Kind: load.Stream, Window: jobWindow}},
-		{name: "jobs-backlog", title: "Jobs, backlog", job: load.Job{Kind: load.Drain}, trial: jobBacklog},
-		{name: "jobs-start", title: "Jobs, 200/s", job: load.Job{Kind: load.Deliver, Rate: steadyJobRate}},
+func jobRows() []*Row {
+	rows := []*Row{
+		{Name: "jobs-flow", Title: "Jobs, full speed", Job: load.Job{Kind: load.Stream, Window: jobWindow}},
+		{Name: "jobs-backlog", Title: "Jobs, backlog", Job: load.Job{Kind: load.Drain}, Trial: jobBacklog},
+		{Name: "jobs-start", Title: "Jobs, 200/s", Job: load.Job{Kind: load.Deliver, Rate: steadyJobRate}},
 	}
 	for _, r := range rows {
-		r.job.Size, r.job.Workers, r.partitions = jobSize, jobWorkers, 1
-		r.systems, r.sets, r.extra = []string{mortardName, natsSystem}, []string{jobsSet}, true
+		r.Job.Size, r.Job.Workers, r.Partitions = jobSize, jobWorkers, 1
+		r.Systems, r.sets, r.Extra = []string{Mortard, NATS}, []string{JobsSet}, true
 	}
 	return rows
 }
 
 // jobBacklog starts the workers when all jobs are stored. Each turn stores its own, since NATS removes a finished job.
-func jobBacklog(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withJob(ctx, func(job load.Job) error {
-		if err := e.fill(ctx, &job, maxJobBacklog*jobSize, jobFillTurns*e.length); err != nil {
+func jobBacklog(ctx context.Context, e *Entrant, s *Sample) error {
+	return e.WithJob(ctx, func(job load.Job) error {
+		if err := e.fill(ctx, &job, maxJobBacklog*jobSize, jobFillTurns*e.Length); err != nil {
 			return err
 		}
 		return e.measure(ctx, s, job, 0)

@@ -6,7 +6,7 @@ import (
 )
 
 func checkJobs(t *testing.T, system string) {
-	cfg := briefConfig(t, RowsIn(jobsSet)...)
+	cfg := briefConfig(t, InSet(JobsSet)...)
 	cfg.Systems, cfg.Required, cfg.WarmupLimit = []string{system}, []string{system}, 0
 	samples := checkRun(t, cfg)
 	if len(samples) != 3 {
@@ -19,11 +19,11 @@ func checkJobs(t *testing.T, system string) {
 	}
 }
 
-func TestJobs_HaveRatesAndATimeToStart(t *testing.T) { checkJobs(t, mortardName) }
+func TestJobs_HaveRatesAndATimeToStart(t *testing.T) { checkJobs(t, Mortard) }
 
 func TestJobs_RealNATS(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("builds and starts NATS; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	checkJobs(t, natsSystem)
+	checkJobs(t, NATS)
 }

@@ -14,11 +14,11 @@ import (
 // linkShards is the number of shards that these rows compare with one.
 const linkShards = 4
 
-func linkTitle(k linkKind) string {
+func linkTitle(k LinkKind) string {
 	switch k {
-	case limitEach:
+	case LimitEach:
 		return "limit per connection"
-	case limitTotal:
+	case LimitTotal:
 		return "limit in total"
 	default:
 		return "loopback"
@@ -26,47 +26,47 @@ func linkTitle(k linkKind) string {
 }
 
 // linkRounds is higher on loopback, where the machine's varying speed sets the figures.
-func linkRounds(k linkKind) int {
-	if k.isShaped() {
-		return leastPairs
+func linkRounds(k LinkKind) int {
+	if k.IsShaped() {
+		return LeastPairs
 	}
-	return 2 * leastPairs
+	return 2 * LeastPairs
 }
 
 // linkRows returns the rows that compare four shards with one on three nodes. Rows that share brokers are adjacent.
-func linkRows() (rows []*row) {
-	add := func(kind linkKind, r row) {
-		r.name = fmt.Sprintf("links-%s-%s", r.name, kind)
-		r.title += ", " + linkTitle(kind)
-		r.systems = []string{shardsPrefix + "1", releaseShardsPrefix + "1", shardsPrefix + "4"}
-		if !kind.isShaped() { // over slow links, the turns of a base with one connection for four shards take too long
-			r.systems = append(r.systems, releaseShardsPrefix+"4")
+func linkRows() (rows []*Row) {
+	add := func(kind LinkKind, r Row) {
+		r.Name = fmt.Sprintf("links-%s-%s", r.Name, kind)
+		r.Title += ", " + linkTitle(kind)
+		r.Systems = []string{ShardsPrefix + "1", BaseShardsPrefix + "1", ShardsPrefix + "4"}
+		if !kind.IsShaped() { // over slow links, the turns of a base with one connection for four shards take too long
+			r.Systems = append(r.Systems, BaseShardsPrefix+"4")
 		}
-		r.links, r.nodes, r.sets, r.extra = kind, 3, []string{linksSet}, true
-		r.defaultRounds = linkRounds(kind)
+		r.links, r.Nodes, r.sets, r.Extra = kind, 3, []string{LinksSet}, true
+		r.DefaultRounds = linkRounds(kind)
 		rows = append(rows, &r)
 	}
-	fullSpeed := row{name: "rate", title: "1 KiB", job: load.Job{Kind: load.Publish}, partitions: linkShards,
-		turnLength: time.Second}
-	for _, kind := range []linkKind{limitEach, limitTotal} {
+	fullSpeed := Row{Name: "rate", Title: "1 KiB", Job: load.Job{Kind: load.Publish}, Partitions: linkShards,
+		TurnLength: time.Second}
+	for _, kind := range []LinkKind{LimitEach, LimitTotal} {
 		add(kind, fullSpeed)
-		add(kind, row{name: "quiet", title: "Quiet topic", job: quietJob, trial: besideBusyShard, partitions: 1,
-			turnLength: neighborTurn, figures: quietFigures(figure{"bulk MB/s", value(bulkWriteKey), higher})})
+		add(kind, Row{Name: "quiet", Title: "Quiet topic", Job: QuietJob, Trial: besideBusyShard, Partitions: 1,
+			TurnLength: NeighborTurn, Figures: quietFigures(Figure{"bulk MB/s", Value(BulkWriteKey), Higher})})
 	}
-	add(loopback, fullSpeed)
-	add(loopback, row{name: "delivery", title: "1,000/s", job: load.Job{Kind: load.Deliver, Rate: 1000},
-		partitions: linkShards, turnLength: time.Second})
+	add(Loopback, fullSpeed)
+	add(Loopback, Row{Name: "delivery", Title: "1,000/s", Job: load.Job{Kind: load.Deliver, Rate: 1000},
+		Partitions: linkShards, TurnLength: time.Second})
 	return rows
 }
 
 // besideBusyShard runs the row's job while four producers fill a topic of one partition. They start before the job's
 // lead-in, because a shard limits bulk only once it has seen a quiet topic beside it, and a slow link takes long to
 // send what was accepted until then.
-func besideBusyShard(ctx context.Context, e *entrant, s *Sample) error {
+func besideBusyShard(ctx context.Context, e *Entrant, s *Sample) error {
 	const producers = 4
-	addr := e.host.addr
-	return e.withJob(ctx, func(quiet load.Job) error {
-		return e.withJob(ctx, func(bulk load.Job) error {
+	addr := e.Server.Addr
+	return e.WithJob(ctx, func(quiet load.Job) error {
+		return e.WithJob(ctx, func(bulk load.Job) error {
 			if err := checkShardsDiffer(ctx, addr, quiet.Topic, bulk.Topic); err != nil {
 				return err
 			}
@@ -79,7 +79,7 @@ func besideBusyShard(ctx context.Context, e *entrant, s *Sample) error {
 				return err
 			}
 			quiet.Meter = func(timed func() error) error { return meterBulk(clients, s, timed) }
-			err = e.measureTimedPart(ctx, s, quiet)
+			err = e.MeasureTimedPart(ctx, s, quiet)
 			s.CPUSecondsPerMillion = 0 // most of it belongs to the bulk topic
 			return err
 		})

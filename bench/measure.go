@@ -13,7 +13,7 @@ import (
 
 // counted are the broker's own counters that are reported per message, by the name in the report.
 var counted = []struct{ name, metric string }{
-	{roundsName, "mortarmq_shard_rounds_total"},
+	{RoundsName, "mortarmq_shard_rounds_total"},
 	{"commit syscalls", "mortarmq_commit_ring_syscalls_total"},
 	{"commit SQEs", "mortarmq_commit_ring_sqes_total"},
 	{"commit flushes", "mortarmq_commit_ring_flushes_total"},
@@ -21,22 +21,22 @@ var counted = []struct{ name, metric string }{
 	{"store syscalls", "mortarmq_store_ring_syscalls_total"},
 	{"store SQEs", "mortarmq_store_ring_sqes_total"},
 	{"store flushes", "mortarmq_store_ring_flushes_total"},
-	{segmentBytesName, "mortarmq_store_ring_written_bytes_total"},
+	{SegmentBytesName, "mortarmq_store_ring_written_bytes_total"},
 	{"store bytes read", "mortarmq_store_ring_read_bytes_total"},
 	{sendfileBytesName, `mortarmq_network_path_bytes_total{path="sendfile"}`},
 	{allocationsName, "go_memstats_mallocs_total"},
 	{"bytes allocated", "go_memstats_alloc_bytes_total"},
-	{collectionsName, "go_gc_duration_seconds_count"},
+	{CollectionsName, "go_gc_duration_seconds_count"},
 }
 
 // Keys of Sample.PerMessage.
 const (
-	roundsName        = "rounds"
+	RoundsName        = "rounds"
 	allocationsName   = "allocations"
-	collectionsName   = "garbage collections"
+	CollectionsName   = "garbage collections"
 	sendfileBytesName = "sendfile bytes"
 	journalBytesName  = "commit bytes written"
-	segmentBytesName  = "store bytes written"
+	SegmentBytesName  = "store bytes written"
 )
 
 // Names of the two counters that the kernel keeps (proc(5), status): threads that went to sleep, threads that were
@@ -60,7 +60,7 @@ type reading struct {
 func (h *Host) takeReading() (*reading, error) {
 	c := &reading{counters: map[string]float64{}}
 	var err error
-	c.broker, err = h.usage()
+	c.broker, err = h.Usage()
 	if err != nil {
 		return nil, err
 	}
@@ -68,11 +68,11 @@ func (h *Host) takeReading() (*reading, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.busy, c.idle, c.stolen, err = machineTimes()
+	c.busy, c.idle, c.stolen, err = Times()
 	if err != nil {
 		return nil, err
 	}
-	for _, d := range h.daemons() {
+	for _, d := range h.Daemons() {
 		if err := c.addCounters(d); err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ func (c *reading) addCounters(d *harness.Daemon) error {
 			c.counters[k.name] += v
 		}
 	}
-	sleeps, preempted, err := switches(d.PID())
+	sleeps, preempted, err := Switches(d.PID())
 	if err != nil {
 		return err
 	}
@@ -148,8 +148,8 @@ func between(s *Sample, a, b *reading) {
 	}
 }
 
-// measure runs fn, and records what it completed and what that cost.
-func (h *Host) measure(s *Sample, completed func() uint64, fn func() error) error {
+// Measure runs fn, and records what it completed and what that cost.
+func (h *Host) Measure(s *Sample, completed func() uint64, fn func() error) error {
 	before, err := h.takeReading()
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func (h *Host) measure(s *Sample, completed func() uint64, fn func() error) erro
 	return nil
 }
 
-// measureMachine is Host.measure without a broker.
-func measureMachine(s *Sample, completed func() uint64, fn func() error) error {
-	return new(Host).measure(s, completed, fn)
+// MeasureMachine is Host.measure without a broker.
+func MeasureMachine(s *Sample, completed func() uint64, fn func() error) error {
+	return new(Host).Measure(s, completed, fn)
 }

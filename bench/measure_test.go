@@ -30,7 +30,7 @@ func TestBetween_GivesCPUSplitAndCountersPerMessage(t *testing.T) {
 }
 
 func TestTrace_CountsOnlyTheFlushesOfTheTurn(t *testing.T) {
-	reading := func(short, medium, all, seconds int) histogramReading {
+	reading := func(short, medium, all, seconds int) HistogramReading {
 		const text = `%[1]s_bucket{shard="0",le="0.1"} %[2]d
 %[1]s_bucket{shard="0",le="2"} %[3]d
 %[1]s_bucket{shard="0",le="+Inf"} %[4]d
@@ -39,7 +39,7 @@ func TestTrace_CountsOnlyTheFlushesOfTheTurn(t *testing.T) {
 `
 		return parseHistogram(fmt.Appendf(nil, text, flushMetric, short, medium, all, seconds), flushMetric)
 	}
-	if mean, above := reading(8, 9, 10, 6).since(reading(5, 5, 6, 5)); mean != 0.25 || above != 0.1 {
+	if mean, above := reading(8, 9, 10, 6).Since(reading(5, 5, 6, 5)); mean != 0.25 || above != 0.1 {
 		t.Errorf("got a mean of %v s and the longest above %v s", mean, above)
 	}
 }

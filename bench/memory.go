@@ -13,19 +13,19 @@ import (
 const idleRSSKey = "idle_rss_mb"
 
 // idleMemory measures a new mortard that has been idle for up to a second.
-func idleMemory(ctx context.Context, e *entrant, s *Sample) error {
-	used, err := e.withNewBroker(ctx, func(string) error { return sleepFor(ctx, min(2*e.length, time.Second)) })
+func idleMemory(ctx context.Context, e *Entrant, s *Sample) error {
+	used, err := e.withNewBroker(ctx, func(string) error { return sleepFor(ctx, min(2*e.Length, time.Second)) })
 	s.Values, s.PeakRSSBytes = map[string]float64{idleRSSKey: float64(used.RSS) / 1e6}, used.PeakRSS
 	return err
 }
 
 // peakMemory publishes to a new mortard at full speed. The turns of one process would not be independent, because it
 // keeps its memory.
-func peakMemory(ctx context.Context, e *entrant, s *Sample) error {
+func peakMemory(ctx context.Context, e *Entrant, s *Sample) error {
 	used, err := e.withNewBroker(ctx, func(addr string) error {
 		c := load.NewGo(load.GoOptions{Addr: addr, Batches: true})
-		job := load.Job{Kind: load.Publish, Topic: load.Topic{Name: topicName, Partitions: fewPartitions},
-			Size: s.Size, Duration: e.length}
+		job := load.Job{Kind: load.Publish, Topic: load.Topic{Name: topicName, Partitions: FewPartitions},
+			Size: s.Size, Duration: e.Length}
 		if err := c.Create(ctx, job.Topic); err != nil {
 			return err
 		}
@@ -37,12 +37,12 @@ func peakMemory(ctx context.Context, e *entrant, s *Sample) error {
 }
 
 // withNewBroker runs fn on a broker of its own, and returns what that broker has used by then.
-func (e *entrant) withNewBroker(ctx context.Context, fn func(addr string) error) (used harness.Usage, err error) {
-	err = e.withNodes(ctx, nodeSpec{count: 1}, func(nodes harness.Nodes) (err error) {
+func (e *Entrant) withNewBroker(ctx context.Context, fn func(addr string) error) (used harness.Usage, err error) {
+	err = e.withNodes(ctx, NodeSpec{Count: 1}, func(nodes harness.Nodes) (err error) {
 		if err := fn(nodes[0].ClientAddr); err != nil {
 			return err
 		}
-		used, err = sumUsage(nodePIDs(nodes))
+		used, err = SumUsage(NodePIDs(nodes))
 		return err
 	})
 	return used, err

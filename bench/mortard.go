@@ -18,77 +18,77 @@ const modelFlush = "500us"
 // smallJournals are for the rows in which many journals exist at once, possibly on tmpfs.
 var smallJournals = map[string]any{"journal_file_bytes": 16 << 20, "journal_max_files": 8}
 
-// nodeSpec describes a standalone mortard or a cluster.
-type nodeSpec struct {
-	program program
-	count   int
-	// dir gets the data directories.
-	dir string
-	// settings override Options.MortardSettings, which override the size of small journals.
-	settings      map[string]any
-	smallJournals bool
-	// kafka and webSocket open those listeners.
-	kafka, webSocket bool
+// NodeSpec describes a standalone mortard or a cluster.
+type NodeSpec struct {
+	Program Program
+	Count   int
+	// Dir gets the data directories.
+	Dir string
+	// Settings override Options.MortardSettings, which override the size of small journals.
+	Settings      map[string]any
+	SmallJournals bool
+	// kafka and WebSocket open those listeners.
+	kafka, WebSocket bool
 	// peerProxy, if set, returns the address through which one node reaches another.
 	peerProxy func(from, to int, addr string) (string, error)
 }
 
 func (h *Host) startMortard(ctx context.Context, o *Options) (err error) {
-	key := h.key
-	spec := nodeSpec{program: key.broker.program, count: key.nodes, dir: h.dir, settings: key.broker.settings,
-		smallJournals: key.links != "", kafka: true}
-	if key.broker.tls {
+	key := h.Key
+	spec := NodeSpec{Program: key.Broker.Program, Count: key.Nodes, Dir: h.Dir, Settings: key.Broker.Settings,
+		SmallJournals: key.Links != "", kafka: true}
+	if key.Broker.TLS {
 		file, err := h.certify()
 		if err != nil {
 			return err
 		}
-		spec.settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
+		spec.Settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
 	}
-	if key.peerRoundTrip > 0 {
+	if key.PeerRoundTrip > 0 {
 		spec.peerProxy = func(_, _ int, addr string) (string, error) {
-			return load.StartProxy(ctx, addr, key.peerRoundTrip)
+			return load.StartProxy(ctx, addr, key.PeerRoundTrip)
 		}
 	}
-	if key.links.isShaped() {
-		h.network = shapedlink.New(key.links.shape())
+	if key.Links.IsShaped() {
+		h.network = shapedlink.New(key.Links.shape())
 		spec.peerProxy = func(from, to int, addr string) (string, error) { return h.network.Via(from, to, addr), nil }
 	}
-	h.nodes, err = startNodes(ctx, o, spec)
+	h.Nodes, err = StartNodes(ctx, o, spec)
 	if err != nil {
 		return err
 	}
-	h.firstLeader, err = h.nodes.Leader(ctx)
+	h.firstLeader, err = h.Nodes.Leader(ctx)
 	if err != nil {
-		h.nodes.Kill()
+		h.Nodes.Kill()
 		return err
 	}
-	h.addr, h.kafkaAddr = h.nodes[h.firstLeader].ClientAddr, h.nodes[h.firstLeader].KafkaAddr
-	if key.faults { // the leader will change
-		h.addr, h.kafkaAddr = h.nodes.Addrs(), h.nodes.KafkaAddrs()
+	h.Addr, h.KafkaAddr = h.Nodes[h.firstLeader].ClientAddr, h.Nodes[h.firstLeader].KafkaAddr
+	if key.Faults { // the leader will change
+		h.Addr, h.KafkaAddr = h.Nodes.Addrs(), h.Nodes.KafkaAddrs()
 	}
 	return nil
 }
 
-// startNodes starts the nodes on empty directories, and waits until all are healthy.
-func startNodes(ctx context.Context, o *Options, spec nodeSpec) (harness.Nodes, error) {
-	nodes := make(harness.Nodes, spec.count)
+// StartNodes starts the nodes on empty directories, and waits until all are healthy.
+func StartNodes(ctx context.Context, o *Options, spec NodeSpec) (harness.Nodes, error) {
+	nodes := make(harness.Nodes, spec.Count)
 	for i := range nodes {
 		nodes[i] = &harness.Node{ID: i, Name: fmt.Sprint("node ", i), Options: harness.Options{
-			Binary: o.binary(spec.program), DataDir: nodeDataDir(spec.dir, i), Config: spec.config(o),
+			Binary: o.binary(spec.Program), DataDir: nodeDataDir(spec.Dir, i), Config: spec.config(o),
 			LogPath: filepath.Join(o.Out, "mortard.log"), Kafka: spec.kafka}}
-		if spec.program == modelProgram {
+		if spec.Program == ModelProgram {
 			nodes[i].Env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
 		}
 	}
 	if err := harness.DrawAddrs(nodes...); err != nil {
 		return nil, err
 	}
-	if spec.webSocket {
+	if spec.WebSocket {
 		for _, n := range nodes {
 			n.Config["listen_ws"] = n.WebSocketAddr
 		}
 	}
-	if spec.count > 1 {
+	if spec.Count > 1 {
 		if err := spec.join(nodes); err != nil {
 			return nil, err
 		}
@@ -104,18 +104,18 @@ func startNodes(ctx context.Context, o *Options, spec nodeSpec) (harness.Nodes, 
 	return nodes, nil
 }
 
-func (spec nodeSpec) config(o *Options) map[string]any {
+func (spec NodeSpec) config(o *Options) map[string]any {
 	config := map[string]any{"log_level": "warn"}
-	if spec.smallJournals {
+	if spec.SmallJournals {
 		maps.Copy(config, smallJournals)
 	}
 	maps.Copy(config, o.MortardSettings)
-	maps.Copy(config, spec.settings)
+	maps.Copy(config, spec.Settings)
 	return config
 }
 
 // join configures the nodes as a cluster.
-func (spec nodeSpec) join(nodes harness.Nodes) error {
+func (spec NodeSpec) join(nodes harness.Nodes) error {
 	var errs []error
 	via := func(from, to int, addr string) string {
 		if spec.peerProxy == nil {
@@ -133,8 +133,8 @@ func (spec nodeSpec) join(nodes harness.Nodes) error {
 
 func nodeDataDir(dir string, node int) string { return filepath.Join(dir, "data", fmt.Sprint(node)) }
 
-// nodePIDs returns the process id of each node.
-func nodePIDs(nodes harness.Nodes) (pids []int) {
+// NodePIDs returns the process id of each node.
+func NodePIDs(nodes harness.Nodes) (pids []int) {
 	for _, n := range nodes {
 		pids = append(pids, n.Daemon().PID())
 	}

@@ -27,8 +27,8 @@ func natsBinary() (string, error) {
 	return filepath.Join(cache, "mortarmq", "nats-server-"+natsVersion, "nats-server"), err
 }
 
-// installNATS builds NATS's server unless it is cached, and returns its version.
-func installNATS() (version string, err error) {
+// InstallNATS builds NATS's server unless it is cached, and returns its version.
+func InstallNATS() (version string, err error) {
 	binary, err := natsBinary()
 	if err != nil {
 		return "", err
@@ -49,9 +49,9 @@ func (h *Host) startNATS(ctx context.Context, log string) error {
 	if err != nil {
 		return err
 	}
-	h.addr = harness.LastingAddr()
-	config := filepath.Join(h.dir, "nats.conf")
-	if err := os.WriteFile(config, fmt.Appendf(nil, natsConfig, h.addr, h.dir), 0o600); err != nil {
+	h.Addr = harness.LastingAddr()
+	config := filepath.Join(h.Dir, "nats.conf")
+	if err := os.WriteFile(config, fmt.Appendf(nil, natsConfig, h.Addr, h.Dir), 0o600); err != nil {
 		return err
 	}
 	cmd := exec.Command(binary, "--config", config, "--log", log)
@@ -63,7 +63,7 @@ func (h *Host) startNATS(ctx context.Context, log string) error {
 	ctx, cancel := context.WithTimeout(ctx, natsStartTimeout)
 	defer cancel()
 	err = await.Poll(ctx, "NATS accepts connections", func() error {
-		conn, err := net.Dial("tcp", h.addr)
+		conn, err := net.Dial("tcp", h.Addr)
 		if err != nil {
 			return err
 		}

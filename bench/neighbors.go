@@ -11,100 +11,100 @@ import (
 )
 
 const (
-	neighborsRow = "neighbors-4"
-	// neighborTurn has 10 samples of quietJob beyond p99.
-	neighborTurn = 2 * time.Second
+	NeighborsRow = "neighbors-4"
+	// NeighborTurn has 10 samples of QuietJob beyond p99.
+	NeighborTurn = 2 * time.Second
 	// bulkStartLimit is how long a bulk client may take to complete its first message.
 	bulkStartLimit = time.Minute
 
 	// Keys of Sample.Values: the rates at which the bulk topic is written and read.
-	bulkWriteKey = "bulk_mb_per_s"
-	bulkReadKey  = "bulk_read_mb_per_s"
+	BulkWriteKey = "bulk_mb_per_s"
+	BulkReadKey  = "bulk_read_mb_per_s"
 )
 
-// quietJob is the light load whose latency is measured beside other work.
-var quietJob = load.Job{Kind: load.Deliver, Rate: 500}
+// QuietJob is the light load whose latency is measured beside other work.
+var QuietJob = load.Job{Kind: load.Deliver, Rate: 500}
 
-// quietFigures returns the p50 and p99 of quietJob's deliveries, followed by the figures of the other work.
-func quietFigures(others ...figure) []figure {
+// quietFigures returns the p50 and p99 of QuietJob's deliveries, followed by the figures of the other work.
+func quietFigures(others ...Figure) []Figure {
 	return append(percentileFigures()[:2], others...)
 }
 
-// neighbors are the clients that saturate the broker through another topic, the bulk topic.
-type neighbors struct {
-	producers int
-	consumer  bool
+// Neighbors are the clients that saturate the broker through another topic, the bulk topic.
+type Neighbors struct {
+	Producers int
+	Consumer  bool
 }
 
-var neighborLoads = []neighbors{{producers: 4}, {producers: 12}, {producers: 4, consumer: true}}
+var neighborLoads = []Neighbors{{Producers: 4}, {Producers: 12}, {Producers: 4, Consumer: true}}
 
 // neighborRows returns the rows of a quiet topic beside other work on one node.
-func neighborRows() (rows []*row) {
+func neighborRows() (rows []*Row) {
 	for _, n := range neighborLoads {
 		r := n.row()
-		r.systems = append(r.systems, kafkaSystem)
+		r.Systems = append(r.Systems, Kafka)
 		rows = append(rows, r)
 	}
-	return append(rows, &row{name: "beside-deletion", title: "Beside a deletion", job: quietJob, trial: besideDeletion,
-		systems: []string{mortardName}, turnLength: deletionTurn, extra: true,
-		figures: quietFigures(figure{"removal, s", value(removalKey), lower})})
+	return append(rows, &Row{Name: "beside-deletion", Title: "Beside a deletion", Job: QuietJob, Trial: besideDeletion,
+		Systems: []string{Mortard}, TurnLength: deletionTurn, Extra: true,
+		Figures: quietFigures(Figure{"removal, s", Value(RemovalKey), Lower})})
 }
 
-func clusterNeighborRows() (rows []*row) {
+func clusterNeighborRows() (rows []*Row) {
 	for _, n := range neighborLoads {
 		rows = append(rows, n.clusterRow())
 	}
 	return rows
 }
 
-func farNeighborRow() *row {
-	r := neighbors{producers: 4}.clusterRow()
-	r.name += "-far"
-	r.title += " 2 ms apart"
-	r.peerRoundTrip = farRoundTrip
+func farNeighborRow() *Row {
+	r := Neighbors{Producers: 4}.clusterRow()
+	r.Name += "-far"
+	r.Title += " 2 ms apart"
+	r.PeerRoundTrip = farRoundTrip
 	return r
 }
 
-func (n neighbors) row() *row {
-	r := &row{name: fmt.Sprint("neighbors-", n.producers), title: fmt.Sprintf("Beside %d producers", n.producers),
-		job: quietJob, trial: n.trial, systems: []string{mortardName, franzSystem}, turnLength: neighborTurn,
-		figures: quietFigures(figure{"bulk MB/s", value(bulkWriteKey), higher}), extra: true}
-	if n.consumer {
-		r.name += "-consumer"
-		r.title += " and a consumer"
-		r.figures = append(r.figures, figure{"bulk read MB/s", value(bulkReadKey), higher})
+func (n Neighbors) row() *Row {
+	r := &Row{Name: fmt.Sprint("neighbors-", n.Producers), Title: fmt.Sprintf("Beside %d producers", n.Producers),
+		Job: QuietJob, Trial: n.Trial, Systems: []string{Mortard, Franz}, TurnLength: NeighborTurn,
+		Figures: quietFigures(Figure{"bulk MB/s", Value(BulkWriteKey), Higher}), Extra: true}
+	if n.Consumer {
+		r.Name += "-consumer"
+		r.Title += " and a consumer"
+		r.Figures = append(r.Figures, Figure{"bulk read MB/s", Value(BulkReadKey), Higher})
 	}
 	return r
 }
 
-func (n neighbors) clusterRow() *row {
+func (n Neighbors) clusterRow() *Row {
 	r := n.row()
-	r.name = "cluster-" + r.name
-	r.title += ", 3 nodes"
-	r.nodes = 3
+	r.Name = "cluster-" + r.Name
+	r.Title += ", 3 nodes"
+	r.Nodes = 3
 	return r
 }
 
 // specs returns the producers and then the consumer. They use the same library as the entrant.
-func (n neighbors) specs(e *entrant, topic load.Topic) []bulkSpec {
+func (n Neighbors) specs(e *Entrant, topic load.Topic) []bulkSpec {
 	spec := bulkSpecOf(e, topic)
-	specs := slices.Repeat([]bulkSpec{spec}, n.producers)
-	if n.consumer {
-		spec.Group = e.newName()
+	specs := slices.Repeat([]bulkSpec{spec}, n.Producers)
+	if n.Consumer {
+		spec.Group = e.NewName()
 		specs = append(specs, spec)
 	}
 	return specs
 }
 
-// trial runs the row's job beside the neighbors.
-func (n neighbors) trial(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withJob(ctx, func(quiet load.Job) error {
-		return e.withJob(ctx, func(bulk load.Job) error { return e.measureBeside(ctx, s, quiet, n.specs(e, bulk.Topic)) })
+// Trial runs the row's job beside the neighbors.
+func (n Neighbors) Trial(ctx context.Context, e *Entrant, s *Sample) error {
+	return e.WithJob(ctx, func(quiet load.Job) error {
+		return e.WithJob(ctx, func(bulk load.Job) error { return e.measureBeside(ctx, s, quiet, n.specs(e, bulk.Topic)) })
 	})
 }
 
 // measureBeside measures a job whose timed part runs beside bulk clients.
-func (e *entrant) measureBeside(ctx context.Context, s *Sample, quiet load.Job, specs []bulkSpec) error {
+func (e *Entrant) measureBeside(ctx context.Context, s *Sample, quiet load.Job, specs []bulkSpec) error {
 	quiet.Meter = func(timed func() error) error {
 		clients, err := openBulk(ctx, specs)
 		if err != nil {
@@ -116,12 +116,12 @@ func (e *entrant) measureBeside(ctx context.Context, s *Sample, quiet load.Job, 
 		}
 		return meterBulk(clients, s, timed)
 	}
-	err := e.measureTimedPart(ctx, s, quiet)
+	err := e.MeasureTimedPart(ctx, s, quiet)
 	s.CPUSecondsPerMillion = 0 // most of it belongs to the bulk topic
 	return err
 }
 
-// saturate starts the clients, and returns when each has been completing messages for leadIn.
+// saturate starts the clients, and returns when each has been completing messages for LeadIn.
 func saturate(clients bulkClients, leadIn time.Duration) error {
 	if err := clients.begin(); err != nil {
 		return err
@@ -153,11 +153,11 @@ func meterBulk(clients bulkClients, s *Sample, fn func() error) error {
 	}
 	seconds := time.Since(began).Seconds()
 	for i, p := range clients {
-		key := bulkWriteKey
+		key := BulkWriteKey
 		if p.consumes {
-			key = bulkReadKey
+			key = BulkReadKey
 		}
-		s.Values[key] += float64(after[i]-before[i]) * kib / 1e6 / seconds
+		s.Values[key] += float64(after[i]-before[i]) * KiB / 1e6 / seconds
 	}
 	return nil
 }

@@ -13,17 +13,17 @@ func TestSoakNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
 	cfg := briefConfig(t, "neighbors-4-consumer")
 	cfg.Base, cfg.WarmupLimit = "", 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.trial = neighbors{producers: 1, consumer: true}.trial
+	st.Trial = Neighbors{Producers: 1, Consumer: true}.Trial
 	before := children()
 	a.runRow(t.Context(), st)
 	if left := children() - before - len(a.hosts); len(a.samples) != 2 || left > 0 {
 		t.Fatalf("got %d samples and %v, and %d clients still run", len(a.samples), a.errs, left)
 	}
 	for _, s := range a.samples { // so short a turn may see no response to a bulk client
-		_, wrote := s.Values[bulkWriteKey]
-		_, read := s.Values[bulkReadKey]
-		if s.Messages != quietJob.Messages(st.length) || p50(&s) <= 0 || !wrote || !read {
-			t.Errorf("%s: %d messages: %s", s.System, s.Messages, s.brief())
+		_, wrote := s.Values[BulkWriteKey]
+		_, read := s.Values[BulkReadKey]
+		if s.Messages != QuietJob.Messages(st.length) || P50(&s) <= 0 || !wrote || !read {
+			t.Errorf("%s: %d messages: %s", s.System, s.Messages, s.Brief())
 		}
 	}
 }
@@ -32,22 +32,22 @@ func TestSoakDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
 	testsize.Soak(t)
 	cfg := briefConfig(t, "beside-deletion")
 	cfg.Base, cfg.WarmupLimit = "", 0
-	if s := checkRun(t, cfg)[0]; s.Values[removalKey] <= 0 {
-		t.Errorf("no time of removal: %s", s.brief())
+	if s := checkRun(t, cfg)[0]; s.Values[RemovalKey] <= 0 {
+		t.Errorf("no time of removal: %s", s.Brief())
 	}
 }
 
 func TestSoakFarCluster_CommitsTakeTheRoundTrip(t *testing.T) {
 	testsize.Soak(t)
 	cfg := briefConfig(t, "cluster-1k-far")
-	cfg.Systems, cfg.WarmupLimit = []string{mortardName}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{Mortard}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.job.Kind, st.peerRoundTrip = load.Single, 20*time.Millisecond
+	st.Job.Kind, st.PeerRoundTrip = load.Single, 20*time.Millisecond
 	a.runRow(t.Context(), st)
 	if len(a.samples) != 1 {
 		t.Fatal(a.errs)
 	}
-	if got := p50(&a.samples[0]); got < float64(st.peerRoundTrip.Microseconds()) {
+	if got := P50(&a.samples[0]); got < float64(st.PeerRoundTrip.Microseconds()) {
 		t.Errorf("a publish took %.0f µs", got)
 	}
 }

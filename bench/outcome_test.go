@@ -26,7 +26,7 @@ func TestSplitSeconds_AStallStaysInItsSecond(t *testing.T) {
 		latencies[i] = 2 * time.Microsecond
 	}
 	var got []string
-	for _, s := range splitSeconds(latencies, 1000) {
+	for _, s := range SplitSeconds(latencies, 1000) {
 		got = append(got, fmt.Sprint(s.P99, s.Max))
 	}
 	if want := []string{"1 2", "2 2", "1 1"}; !slices.Equal(got, want) {
@@ -37,7 +37,7 @@ func TestSplitSeconds_AStallStaysInItsSecond(t *testing.T) {
 func TestWorkByKind_HasOnlyWhatChanged(t *testing.T) {
 	before := WorkByKind{"sweep": {1, 50}, "removal": {7, 70}, "checkpoint": {1, 5}}
 	after := WorkByKind{"sweep": {1, 80}, "removal": {7, 70}, "checkpoint": {3, 6}}
-	if got := fmt.Sprint(after.since(before)); got != "map[checkpoint:{2 1} sweep:{0 30}]" {
+	if got := fmt.Sprint(after.Since(before)); got != "map[checkpoint:{2 1} sweep:{0 30}]" {
 		t.Errorf("got %s", got)
 	}
 }

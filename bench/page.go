@@ -28,7 +28,7 @@ type pageSection struct {
 // UpdatePage regenerates the marked sections of a Markdown page for which a run has results, and their charts. It
 // changes nothing if there are none.
 func UpdatePage(path string, env *Environment, samples []Sample) error {
-	return writeSections(path, pageSections(env, groups(samples)))
+	return writeSections(path, pageSections(env, Groups(samples)))
 }
 
 func writeSections(path string, sections []pageSection) error {
@@ -75,13 +75,13 @@ func writeSections(path string, sections []pageSection) error {
 }
 
 // pageSections returns the sections for which a run has results.
-func pageSections(env *Environment, list []*group) []pageSection {
-	headlines, list := splitRows(list, RowsIn(headlineSet))
+func pageSections(env *Environment, list []*Group) []pageSection {
+	headlines, list := splitRows(list, InSet(HeadlineSet))
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
-	links, list := splitRows(list, RowsIn(linksSet))
-	steady, list := splitRows(list, allSteadyRows())
-	tail, others := splitRows(list, RowsIn(tailSet))
+	links, list := splitRows(list, InSet(LinksSet))
+	steady, list := splitRows(list, AllSteadyRows())
+	tail, others := splitRows(list, InSet(TailSet))
 	return slices.Concat(tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
 		linkSections(env, links), headlineSections(env, headlines), steadySections(steadyLines(steady), env),
 		shortRunSections(env, others))
@@ -89,7 +89,7 @@ func pageSections(env *Environment, list []*group) []pageSection {
 
 // shortRunSections returns the sections of the rows that belong to no suite with sections of its own. A run has only
 // those for which it has rows, and each names its run, so that it can be renewed without the others.
-func shortRunSections(env *Environment, list []*group) (sections []pageSection) {
+func shortRunSections(env *Environment, list []*Group) (sections []pageSection) {
 	machine := machineSection(env)
 	add := func(name string, t benchreport.Table) {
 		if len(t.Rows) > 0 {
@@ -125,7 +125,7 @@ func latencySections(lines []latencyLine, machine string) (sections []pageSectio
 			text += "\n" + notes
 		}
 		sections = append(sections, pageSection{name: name, text: text + "\n" + machine, charts: charts,
-			refusal: requireExtent(lines, leastPairs, 0)})
+			refusal: requireExtent(lines, LeastPairs, 0)})
 	}
 	add("delivery", benchreport.Delivery, nil, "Until", "System")
 	add("latency", benchreport.Publish, benchreport.Charts(pointsOf(lines)), "Until")
@@ -171,13 +171,13 @@ func splitLosses(t benchreport.Table) (losses, others benchreport.Table) {
 
 // rateChartSection returns a chart in which both brokers have the same client. It returns nothing unless the difference
 // between the two, when both flush, is beyond the noise.
-func rateChartSection(list []*group) []pageSection {
-	system := func(name string) *group { return find(list, largeRow, name) }
-	ours, flushing, unflushed := system(franzSystem), system(kafkaFlushSystem), system(kafkaSystem)
+func rateChartSection(list []*Group) []pageSection {
+	system := func(name string) *Group { return Find(list, LargeRow, name) }
+	ours, flushing, unflushed := system(Franz), system(KafkaFlush), system(Kafka)
 	if ours == nil || flushing == nil || unflushed == nil {
 		return nil
 	}
-	rate := figure{value: msgsPerSec, good: higher}
+	rate := Figure{Value: MsgsPerSec, Good: Higher}
 	same, hasSame := compareTurns(rate, ours, flushing)
 	other, hasOther := compareTurns(rate, ours, unflushed)
 	verdict := verdictOn(rate, same, ours, flushing)
@@ -217,7 +217,7 @@ func machineSection(env *Environment, further ...*Environment) string {
 	var peers []string
 	for _, p := range described {
 		name, about, _ := strings.Cut(p, ": ")
-		program, _, _ := strings.Cut(strings.Replace(name, releaseName, mortardName, 1), "-")
+		program, _, _ := strings.Cut(strings.Replace(name, Base, Mortard, 1), "-")
 		if peer := strings.TrimSpace(program + " " + versionNumber.FindString(about)); !slices.Contains(peers, peer) {
 			peers = append(peers, peer)
 		}
@@ -228,7 +228,7 @@ func machineSection(env *Environment, further ...*Environment) string {
 	if len(peers) > 0 {
 		fmt.Fprintf(&b, "Other software: %s.\n", strings.Join(peers, ", "))
 	}
-	if env.repeated {
+	if env.Repeated {
 		b.WriteString("This is the less favorable of two runs.\n")
 	}
 	fmt.Fprintf(&b, "\n```text\n%s\n```\n", strings.Join(commands, "\n"))

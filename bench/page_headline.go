@@ -12,21 +12,21 @@ import (
 
 // headlineKafkas are the systems that the headline rows compare with.
 var headlineKafkas = []struct{ system, column, phrase string }{
-	{kafkaFlushSystem, "Kafka, flushing", "a Kafka that also flushes"},
-	{kafkaSystem, "Kafka, not flushing", "a Kafka that does not flush"},
+	{KafkaFlush, "Kafka, flushing", "a Kafka that also flushes"},
+	{Kafka, "Kafka, not flushing", "a Kafka that does not flush"},
 }
 
 // headline has the results of a headline row.
 type headline struct {
-	row     *row
-	results []*group
+	row     *Row
+	results []*Group
 }
 
 // headlineSections returns a section with the details of each row that ran, named after it. The row without a fault
 // also gives the README's comparison, and the leads and losses in words.
-func headlineSections(env *Environment, list []*group) (sections []pageSection) {
-	for _, r := range []*row{headlineSteadyRow(), headlineStallRow()} {
-		if slices.ContainsFunc(list, func(g *group) bool { return g.row == r.name }) {
+func headlineSections(env *Environment, list []*Group) (sections []pageSection) {
+	for _, r := range []*Row{HeadlineSteadyRow(), HeadlineStallRow()} {
+		if slices.ContainsFunc(list, func(g *Group) bool { return g.Row == r.Name }) {
 			sections = append(sections, headline{r, list}.sections(env)...)
 		}
 	}
@@ -36,17 +36,17 @@ func headlineSections(env *Environment, list []*group) (sections []pageSection) 
 func (h headline) sections(env *Environment) []pageSection {
 	const leadsSection, lossesSection = "headline-leads", "headline-losses"
 	if err := h.checkWhole(); err != nil {
-		refused := []pageSection{{name: h.row.name, refusal: err}}
-		if h.row.fault == nil {
+		refused := []pageSection{{name: h.row.Name, refusal: err}}
+		if h.row.Fault == nil {
 			for _, name := range []string{readmeSection, leadsSection, lossesSection} {
 				refused = append(refused, pageSection{name: name, refusal: err})
 			}
 		}
 		return refused
 	}
-	details := pageSection{name: h.row.name,
+	details := pageSection{name: h.row.Name,
 		text: h.figures().Markdown() + "\n" + h.ratios().Markdown() + "\n" + h.conditions() + machineSection(env)}
-	if h.row.fault != nil {
+	if h.row.Fault != nil {
 		return []pageSection{details}
 	}
 	return []pageSection{
@@ -57,8 +57,8 @@ func (h headline) sections(env *Environment) []pageSection {
 	}
 }
 
-func (h headline) result(system string) *group {
-	return find(h.results, h.row.name, system)
+func (h headline) result(system string) *Group {
+	return Find(h.results, h.row.Name, system)
 }
 
 func (h headline) latency(system string) latencyLine {
@@ -67,17 +67,17 @@ func (h headline) latency(system string) latencyLine {
 
 func (h headline) checkWhole() error {
 	r := h.row
-	for _, system := range headlineSystems {
+	for _, system := range HeadlineSystems {
 		g := h.result(system)
 		if g == nil {
-			return fmt.Errorf("%s has no result in the row %s: use ROWS=%[2]s PEERS=kafka", system, r.name)
+			return fmt.Errorf("%s has no result in the row %s: use ROWS=%[2]s PEERS=kafka", system, r.Name)
 		}
-		if g.repeat == nil {
+		if g.Repeat == nil {
 			return errors.New("it needs two runs: repeat the run, and pass both results")
 		}
-		lines := []latencyLine{pooledLatency(g, wholeLatency), pooledLatency(g.repeat, wholeLatency)}
+		lines := []latencyLine{pooledLatency(g, wholeLatency), pooledLatency(g.Repeat, wholeLatency)}
 		lines[0].row, lines[1].row = r, r
-		if err := requireExtent(lines, headlineTurns, headlineTurns*int64(r.job.Messages(r.turnLength))); err != nil {
+		if err := requireExtent(lines, HeadlineTurns, HeadlineTurns*int64(r.Job.Messages(r.TurnLength))); err != nil {
 			return err
 		}
 	}
@@ -85,8 +85,8 @@ func (h headline) checkWhole() error {
 }
 
 func (h headline) figures() benchreport.Table {
-	columns := []string{"Producer to consumer: p50 / p99, ms", product + ", flushing"}
-	cells := []string{h.row.title, medianAndTail(h.latency(franzSystem).Latency)}
+	columns := []string{"Producer to consumer: p50 / p99, ms", Product + ", flushing"}
+	cells := []string{h.row.Title, medianAndTail(h.latency(Franz).Latency)}
 	for _, kafka := range headlineKafkas {
 		columns, cells = append(columns, kafka.column), append(cells, medianAndTail(h.latency(kafka.system).Latency))
 	}
@@ -97,10 +97,10 @@ func (h headline) figures() benchreport.Table {
 func (h headline) conditions() string {
 	var noise float64
 	var handicap string
-	for _, system := range headlineSystems {
+	for _, system := range HeadlineSystems {
 		l := h.latency(system)
 		noise = max(noise, l.noisePercent())
-		if isJavaBroker(system) && (l.cold || l.Overloaded) {
+		if IsJavaBroker(system) && (l.cold || l.Overloaded) {
 			handicap = "Kafka was overloaded or still warming up in some turns.\n"
 		}
 	}
@@ -117,31 +117,31 @@ type headlineVerdict struct {
 // judge returns the verdicts on the p50 and the p99. A lead needs both runs, and a loss only one. Since a lead must
 // repeat, mere noise does not void it, but pauses that can explain Kafka's p99 do.
 func (h headline) judge(kafka string) (verdicts []headlineVerdict) {
-	ours, theirs := h.result(franzSystem), h.result(kafka)
+	ours, theirs := h.result(Franz), h.result(kafka)
 	for _, f := range []struct {
-		figure
+		Figure
 		percentile float64
 	}{
-		{figure{name: "p50", value: p50, good: lower}, 50},
-		{figure{name: "p99", value: p99, good: lower}, 99},
+		{Figure{Name: "p50", Value: P50, Good: Lower}, 50},
+		{Figure{Name: "p99", Value: P99, Good: Lower}, 99},
 	} {
-		inRun := func(ours, theirs *group) (pairedRatio, string) {
-			ratio, _ := compareTurns(f.figure, ours, theirs) // checkWhole has counted the turns
-			verdict := qualify(ratio.verdict(lower), ours, theirs)
-			if line := pooledLatency(theirs, wholeLatency); verdict == better && f.name == "p99" && line.paused() {
-				verdict = pausesText
+		inRun := func(ours, theirs *Group) (pairedRatio, string) {
+			ratio, _ := compareTurns(f.Figure, ours, theirs) // checkWhole has counted the turns
+			verdict := qualify(ratio.verdict(Lower), ours, theirs)
+			if line := pooledLatency(theirs, wholeLatency); verdict == better && f.Name == "p99" && line.paused() {
+				verdict = PausesText
 			}
 			return ratio, verdict
 		}
 		published, first := inRun(ours, theirs)
-		repeated, second := inRun(ours.repeat, theirs.repeat)
+		repeated, second := inRun(ours.Repeat, theirs.Repeat)
 		verdict := first
 		if second == worse {
 			verdict = worse
 		} else if first == better && second != better {
 			verdict = unrepeatedText
 		}
-		verdicts = append(verdicts, headlineVerdict{f.percentile, f.name, verdict, published, repeated})
+		verdicts = append(verdicts, headlineVerdict{f.percentile, f.Name, verdict, published, repeated})
 	}
 	return verdicts
 }
@@ -157,7 +157,7 @@ func (h headline) claims(verdict, adjective string) (text string) {
 		}
 		if len(percentiles) > 0 {
 			text += fmt.Sprintf("At %s messages a second, %s has a %s %s than %s.\n",
-				benchreport.Count(h.row.job.Rate), product, adjective, strings.Join(percentiles, " and "), kafka.phrase)
+				benchreport.Count(h.row.Job.Rate), Product, adjective, strings.Join(percentiles, " and "), kafka.phrase)
 		}
 	}
 	return text

@@ -58,10 +58,10 @@ func medianAndTail(l benchreport.Latency) string {
 // readmeKafkaLine compares MortarMQ with a flushing Kafka. It has one of Kafka's figures only if that shows what the
 // verdict of both runs says, and is empty if neither does.
 func readmeKafkaLine(h headline) string {
-	ours, theirs := h.latency(franzSystem), h.latency(kafkaFlushSystem)
+	ours, theirs := h.latency(Franz), h.latency(KafkaFlush)
 	var cells []string
 	anyClear := false
-	for _, v := range h.judge(kafkaFlushSystem) {
+	for _, v := range h.judge(KafkaFlush) {
 		a, b := ours.At(v.percentile), theirs.At(v.percentile)
 		cell := unclearText
 		if (v.verdict == better && a < b) || (v.verdict == worse && a > b) {
@@ -79,7 +79,7 @@ func readmeKafkaLine(h headline) string {
 // readmeSteadyLines has the Go client on one node. One turn gives no confidence interval, so Kafka is left out.
 func readmeSteadyLines(lines []steadyLine) (text string) {
 	for _, l := range lines {
-		if l.system == mortardName && l.row.nodes == 1 && l.row.steady == steadyPlain {
+		if l.system == Mortard && l.row.Nodes == 1 && l.row.Steady == SteadyPlain {
 			text += fmt.Sprintf("%s on %s with our Go client | %s | not compared |\n", readmeSteadyPrefix,
 				l.partitions(), medianAndTail(l.Latency))
 		}

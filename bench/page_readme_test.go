@@ -10,7 +10,7 @@ import (
 func steadyRun(ms ...time.Duration) Results {
 	var samples []Sample
 	for i, row := range []string{"steady-4", "steady-10000", "steady-deletion", "steady-cluster-4"} {
-		samples = append(samples, steadyTurnOf(row, mortardName, ms[i]), steadyTurnOf(row, franzSystem, 9))
+		samples = append(samples, steadyTurnOf(row, Mortard, ms[i]), steadyTurnOf(row, Franz, 9))
 	}
 	return runAt(3, samples)
 }
@@ -27,9 +27,9 @@ func readmeAfter(t *testing.T, updates ...[]Results) string {
 	return section(readText(t, path), readmeSection)
 }
 
-// twoHeadlineRuns takes the latencies of headlineSystems in each run.
+// twoHeadlineRuns takes the latencies of HeadlineSystems in each run.
 func twoHeadlineRuns(first, second []float64) []Results {
-	r := headlineSteadyRow()
+	r := HeadlineSteadyRow()
 	return []Results{runAt(1, headlineTurnsOf(r, first...)), runAt(2, headlineTurnsOf(r, second...))}
 }
 
@@ -77,11 +77,11 @@ func TestReadme_HasOnlyComparisonsThatHold(t *testing.T) {
 func TestUpdatePage_ARunLeavesTheSectionsOfOtherRowsAlone(t *testing.T) {
 	names := []string{"delivery", "latency", "throughput", "floor", "kafka", "kafka-flushing", "losses"}
 	for want, samples := range map[string][]Sample{
-		"delivery":         delivered(1000, mortardName, 2, 0),
-		"throughput floor": slices.Concat(rates(largeRow, floorName, 2, 2, 2), rates(largeRow, batchSystem, 1, 1, 1)),
-		"kafka losses":     slices.Concat(rates(smallRow, kafkaSystem, 2, 2, 2), rates(smallRow, batchSystem, 1, 1, 1)),
-		"kafka-flushing": slices.Concat(rates(largeRow, kafkaFlushSystem, 2, 2, 2),
-			rates(largeRow, batchSystem, 1, 1, 1)),
+		"delivery":         delivered(1000, Mortard, 2, 0),
+		"throughput floor": slices.Concat(rates(LargeRow, Floor, 2, 2, 2), rates(LargeRow, Batch, 1, 1, 1)),
+		"kafka losses":     slices.Concat(rates(SmallRow, Kafka, 2, 2, 2), rates(SmallRow, Batch, 1, 1, 1)),
+		"kafka-flushing": slices.Concat(rates(LargeRow, KafkaFlush, 2, 2, 2),
+			rates(LargeRow, Batch, 1, 1, 1)),
 	} {
 		page := updated(t, "perf.md", pageWith(names...), samples)
 		filled := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return section(page, name) == "\n" })

@@ -57,7 +57,7 @@ func UpdatePageFromTwoRuns(path string, a, b Results) error {
 	if err := checkRunsOfOneCommit(a, b); err != nil {
 		return err
 	}
-	first, second := groups(a.Samples), groups(b.Samples)
+	first, second := Groups(a.Samples), Groups(b.Samples)
 	if err := cmp.Or(linkRepeats(first, second), linkRepeats(second, first)); err != nil {
 		return err
 	}
@@ -65,21 +65,21 @@ func UpdatePageFromTwoRuns(path string, a, b Results) error {
 	if advantageOverRepeat(first) > 0 {
 		env, published = *b.Env, second
 	}
-	env.repeated = true
+	env.Repeated = true
 	return writeSections(path, pageSections(&env, published))
 }
 
 // linkRepeats points each result to its counterpart in the other run. Only a rate beyond saturation may lack one.
-func linkRepeats(list, other []*group) error {
+func linkRepeats(list, other []*Group) error {
 	for _, g := range list {
-		g.repeat = find(other, g.row, g.system)
-		rate := g.samples[0].Rate
-		if g.repeat == nil && g.row == deliveryRow(int(rate)) && beyondSaturation(other, rate) {
+		g.Repeat = Find(other, g.Row, g.System)
+		rate := g.Samples[0].Rate
+		if g.Repeat == nil && g.Row == DeliveryRow(int(rate)) && BeyondSaturation(other, rate) {
 			continue
 		}
-		if g.repeat == nil || len(g.repeat.samples) != len(g.samples) {
+		if g.Repeat == nil || len(g.Repeat.Samples) != len(g.Samples) {
 			return fmt.Errorf("the runs differ in the turns of %s in %s: pass two whole runs of one command",
-				g.system, g.row)
+				g.System, g.Row)
 		}
 	}
 	return nil
@@ -87,13 +87,13 @@ func linkRepeats(list, other []*group) error {
 
 // advantageOverRepeat is positive if a run is more favorable to MortarMQ than its repeat. In each row, it takes the
 // mean gain of MortarMQ's systems, less that of the other brokers.
-func advantageOverRepeat(list []*group) (sum float64) {
-	for _, r := range versusRows() {
+func advantageOverRepeat(list []*Group) (sum float64) {
+	for _, r := range All() {
 		var ours, theirs []float64
-		for _, system := range r.systems {
-			switch g := find(list, r.name, system); {
-			case g == nil || g.repeat == nil || system == floorName:
-			case strings.HasPrefix(system, mortardName):
+		for _, system := range r.Systems {
+			switch g := Find(list, r.Name, system); {
+			case g == nil || g.Repeat == nil || system == Floor:
+			case strings.HasPrefix(system, Mortard):
 				ours = append(ours, gainOverRepeat(r, g))
 			default:
 				theirs = append(theirs, gainOverRepeat(r, g))
@@ -106,19 +106,19 @@ func advantageOverRepeat(list []*group) (sum float64) {
 
 // gainOverRepeat returns the logarithm of the factor by which a result is better than its repeat: in the p50 and the
 // p99 together, or else in the row's first figure.
-func gainOverRepeat(r *row, g *group) float64 {
-	gain := func(good direction, value, repeated float64) float64 {
+func gainOverRepeat(r *Row, g *Group) float64 {
+	gain := func(good Direction, value, repeated float64) float64 {
 		if value <= 0 || repeated <= 0 {
 			return 0
 		}
 		return float64(good) * math.Log(value/repeated)
 	}
-	if r.measuresLatency() {
-		a, b := pooledLatency(g, wholeLatency), pooledLatency(g.repeat, wholeLatency)
-		return (gain(lower, a.At(50), b.At(50)) + gain(lower, a.At(99), b.At(99))) / 2
+	if r.MeasuresLatency() {
+		a, b := pooledLatency(g, wholeLatency), pooledLatency(g.Repeat, wholeLatency)
+		return (gain(Lower, a.At(50), b.At(50)) + gain(Lower, a.At(99), b.At(99))) / 2
 	}
-	f := r.compared()[0]
-	return gain(f.good, g.spread(f.value).median, g.repeat.spread(f.value).median)
+	f := r.Compared()[0]
+	return gain(f.Good, g.Spread(f.Value).Median, g.Repeat.Spread(f.Value).Median)
 }
 
 func meanOrZero(values []float64) (mean float64) {

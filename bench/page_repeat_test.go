@@ -20,14 +20,14 @@ func runAt(second int64, samples ...[]Sample) Results {
 	return Results{&Environment{Commit: "abc", CPUs: 2, Time: time.Unix(second, 0)}, slices.Concat(samples...)}
 }
 
-// headlineTurnsOf returns a whole row in which each of headlineSystems has a constant latency in ms.
-func headlineTurnsOf(r *row, ms ...float64) (samples []Sample) {
-	for i, system := range headlineSystems {
+// headlineTurnsOf returns a whole row in which each of HeadlineSystems has a constant latency in ms.
+func headlineTurnsOf(r *Row, ms ...float64) (samples []Sample) {
+	for i, system := range HeadlineSystems {
 		h := load.NewHistogram()
-		h.RecordValues(int64(ms[i]*1e6), int64(r.job.Messages(r.turnLength)))
-		for round := range headlineTurns {
-			samples = append(samples, Sample{Row: r.name, System: system, Size: 1024,
-				Round: round + 1, Latency: poolableQuantiles(h), CPU: &CPUSplit{Other: 97, Stolen: 3}})
+		h.RecordValues(int64(ms[i]*1e6), int64(r.Job.Messages(r.TurnLength)))
+		for round := range HeadlineTurns {
+			samples = append(samples, Sample{Row: r.Name, System: system, Size: 1024,
+				Round: round + 1, Latency: PoolableQuantiles(h), CPU: &CPUSplit{Other: 97, Stolen: 3}})
 		}
 	}
 	return samples
@@ -48,16 +48,16 @@ func updatedFromTwo(t *testing.T, text string, a, b Results) string {
 }
 
 func TestTwoRuns_HeadlineHasTheSmallerLeadAndOnlyRepeatedClaims(t *testing.T) {
-	steady, stall := headlineSteadyRow(), headlineStallRow()
+	steady, stall := HeadlineSteadyRow(), HeadlineStallRow()
 	// MortarMQ is slower in the first run, but its lead is larger.
 	first := runAt(1, headlineTurnsOf(steady, 2, 18, 1), headlineTurnsOf(stall, 4, 400, 4))
 	second := runAt(2, headlineTurnsOf(steady, 1, 2, 1), headlineTurnsOf(stall, 4, 100, 8))
-	sections := pageWith("headline", "headline-leads", "headline-losses", steady.name, stall.name)
+	sections := pageWith("headline", "headline-leads", "headline-losses", steady.Name, stall.Name)
 	page := updatedFromTwo(t, sections, first, second)
 	t.Log(page)
 	wantAll(t, section(page, "headline"), "| 1.00 / 1.00 | 2.00 / 2.00 |\n")
-	wantAll(t, section(page, steady.name), "| 1.00 / 1.00 | 2.00 / 2.00 | 1.00 / 1.00 |\n", "3.0%")
-	wantAll(t, section(page, stall.name), "| 100 / 100 |", "| 0.50 (0.50-0.50) | 1.00 (1.00-1.00) | "+unrepeatedText)
+	wantAll(t, section(page, steady.Name), "| 1.00 / 1.00 | 2.00 / 2.00 | 1.00 / 1.00 |\n", "3.0%")
+	wantAll(t, section(page, stall.Name), "| 100 / 100 |", "| 0.50 (0.50-0.50) | 1.00 (1.00-1.00) | "+unrepeatedText)
 	leads := section(page, "headline-leads")
 	wantAll(t, leads, "At 1,000 messages a second, MortarMQ has a lower p50 and p99 than a Kafka that also flushes.")
 	if strings.Contains(leads, "does not flush") || strings.Contains(page, "warming up") {
@@ -72,15 +72,15 @@ func TestTwoRuns_HeadlineHasTheSmallerLeadAndOnlyRepeatedClaims(t *testing.T) {
 }
 
 func TestTwoRuns_ALeadInThroughputMustRepeat(t *testing.T) {
-	kafka := slices.Concat(rates(smallRow, kafkaSystem, 10, 10, 10), rates(largeRow, kafkaSystem, 10, 10, 10))
+	kafka := slices.Concat(rates(SmallRow, Kafka, 10, 10, 10), rates(LargeRow, Kafka, 10, 10, 10))
 	page := updatedFromTwo(t, pageWith("kafka"),
-		runAt(1, kafka, rates(smallRow, batchSystem, 90, 90, 90), rates(largeRow, batchSystem, 10, 10, 10)),
-		runAt(2, kafka, rates(smallRow, batchSystem, 20, 20, 20), rates(largeRow, batchSystem, 15, 15, 15)))
+		runAt(1, kafka, rates(SmallRow, Batch, 90, 90, 90), rates(LargeRow, Batch, 10, 10, 10)),
+		runAt(2, kafka, rates(SmallRow, Batch, 20, 20, 20), rates(LargeRow, Batch, 15, 15, 15)))
 	wantAll(t, page, "| 2.00 (2.00-2.00) | better |", "| 1.50 (1.50-1.50) | "+unrepeatedText, "less favorable of two")
 }
 
 func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
-	steady, stall := headlineTurnsOf(headlineSteadyRow(), 1, 2, 3), headlineTurnsOf(headlineStallRow(), 1, 2, 3)
+	steady, stall := headlineTurnsOf(HeadlineSteadyRow(), 1, 2, 3), headlineTurnsOf(HeadlineStallRow(), 1, 2, 3)
 	whole, later := runAt(1, steady, stall), runAt(2, steady, stall)
 	later.Env.Commit = "def"
 	path := tempPage(t, "README.md", pageWith("headline"))
@@ -89,7 +89,7 @@ func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
 		"the same run":        UpdatePageFromTwoRuns(path, whole, whole),
 		"different commits":   UpdatePageFromTwoRuns(path, whole, later),
 		"differ in the turns": UpdatePageFromTwoRuns(path, whole, runAt(2, steady, stall[1:])),
-		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady[headlineTurns:]), runAt(2, steady[headlineTurns:])),
+		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady[HeadlineTurns:]), runAt(2, steady[HeadlineTurns:])),
 		"only 4 turns":        UpdatePageFromTwoRuns(path, runAt(1, steady[1:], stall), runAt(2, steady[1:], stall)),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -102,12 +102,12 @@ func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
 }
 
 func TestUpdatePage_SeparatesDeliveryFromPublishingAndMarksTmpfs(t *testing.T) {
-	tmpfs := delivered(1000, tmpfsSystem, 7, 0)
+	tmpfs := delivered(1000, Tmpfs, 7, 0)
 	for i := range tmpfs {
-		tmpfs[i].Row, tmpfs[i].PublishLatency = tmpfsRow, delivered(1000, tmpfsSystem, 3, 0)[0].Latency
+		tmpfs[i].Row, tmpfs[i].PublishLatency = TmpfsRow, delivered(1000, Tmpfs, 3, 0)[0].Latency
 	}
 	page := updated(t, "perf.md", pageWith("delivery", "latency"),
-		slices.Concat(tmpfs, rates(largeRow, floorName, 2, 2, 2), rates(largeRow, batchSystem, 1, 1, 1)))
+		slices.Concat(tmpfs, rates(LargeRow, Floor, 2, 2, 2), rates(LargeRow, Batch, 1, 1, 1)))
 	wantAll(t, section(page, "delivery"), "| 1,000/s, tmpfs | 0.50 | 7.00 |", tmpfsNote)
 	wantAll(t, section(page, "latency"), "| 3.00 |")
 	if strings.Count(page, "| 7.00 |") != 1 || strings.Count(page, "| 3.00 |") != 1 {

@@ -23,7 +23,7 @@ func updateSteadyPage(path string, runs []Results) error {
 				return fmt.Errorf("the runs of %v and %v are from different machines", a.Time, b.Time)
 			}
 		}
-		lines, envs = append(lines, steadyLines(groups(run.Samples))...), append(envs, run.Env)
+		lines, envs = append(lines, steadyLines(Groups(run.Samples))...), append(envs, run.Env)
 	}
 	sortSteadyLines(lines)
 	return writeSections(path, steadySections(lines, envs...))
@@ -60,15 +60,15 @@ func steadySections(lines []steadyLine, envs ...*Environment) []pageSection {
 // checkPublishable returns an error if the line is not what its row promises.
 func (l *steadyLine) checkPublishable() error {
 	switch o := l.turn.Steady; {
-	case time.Duration(len(o.Seconds))*time.Second < steadyTurn:
+	case time.Duration(len(o.Seconds))*time.Second < SteadyTurn:
 		return fmt.Errorf("%s ran for only %d s in the row %s: repeat the run without --quick and --duration",
-			l.system, len(o.Seconds), l.row.name)
+			l.system, len(o.Seconds), l.row.Name)
 	case l.probed():
 		return fmt.Errorf("%s ran beside the flush probe in the row %s: repeat the run without --flush-probe",
-			l.system, l.row.name)
+			l.system, l.row.Name)
 	case float64(o.DeletedBytes) < leastDeletedShare*float64(o.ExpiredBytes):
 		return fmt.Errorf("%s deleted only %d of %d MB in the row %s: repeat the run with a longer --duration",
-			l.system, o.DeletedBytes/1e6, o.ExpiredBytes/1e6, l.row.name)
+			l.system, o.DeletedBytes/1e6, o.ExpiredBytes/1e6, l.row.Name)
 	default:
 		return nil
 	}

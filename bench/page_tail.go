@@ -8,14 +8,14 @@ import (
 )
 
 // tailSections returns the sections that the long run fills: the latency until delivery, and that until the response.
-func tailSections(env *Environment, list []*group) []pageSection {
+func tailSections(env *Environment, list []*Group) []pageSection {
 	lines := latencyLines(list)
 	if len(lines) == 0 {
 		return nil
 	}
 	var deliveries, publishes []latencyLine
 	for _, l := range lines {
-		if l.Until == benchreport.Publish && l.system != floorName {
+		if l.Until == benchreport.Publish && l.system != Floor {
 			publishes = append(publishes, l)
 		} else {
 			deliveries = append(deliveries, l)
@@ -27,7 +27,7 @@ func tailSections(env *Environment, list []*group) []pageSection {
 			text += "\n" + ratios.Title + ", until delivery and turn by turn:\n\n" + ratios.Markdown()
 		}
 	}
-	short := requireExtent(lines, tailTurns, tailSamples)
+	short := requireExtent(lines, TailTurns, TailSamples)
 	sections := []pageSection{{name: "tail", text: text + "\n" + machineSection(env), refusal: short}}
 	if len(publishes) > 0 {
 		sections = append(sections, pageSection{name: "tail-publish", text: tailText(publishes), refusal: short})
@@ -41,12 +41,12 @@ func tailText(lines []latencyLine) string {
 }
 
 // tailRatios compares the p50 and p99 of the two brokers with the same client.
-func tailRatios(c comparison, list []*group) benchreport.Table {
+func tailRatios(c comparison, list []*Group) benchreport.Table {
 	const figureColumn = 1
-	c.against = map[string]string{franzSystem: c.against[franzSystem]}
+	c.against = map[string]string{Franz: c.against[Franz]}
 	t := ratiosOnly(c.table(list))
 	t.Rows = slices.DeleteFunc(t.Rows, func(cells []string) bool {
-		return cells[figureColumn] != p50Figure && cells[figureColumn] != p99Figure
+		return cells[figureColumn] != P50Figure && cells[figureColumn] != P99Figure
 	})
 	return t
 }
@@ -59,7 +59,7 @@ func requireExtent(lines []latencyLine, turns int, messages int64) error {
 		}
 		if l.turns < turns || l.messages < messages {
 			return fmt.Errorf("%s has only %s in the row %s: repeat the run without --quick, --rounds and --duration",
-				l.system, extentText(l.turns, l.messages), l.row.name)
+				l.system, extentText(l.turns, l.messages), l.row.Name)
 		}
 	}
 	return nil

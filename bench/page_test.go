@@ -37,23 +37,23 @@ func rates(row, system string, perRound ...float64) (list []Sample) {
 }
 
 func comparedSamples() []Sample {
-	cold := rates(clusterRow, kafkaSystem, 10, 11, 12)
+	cold := rates(ClusterRow, Kafka, 10, 11, 12)
 	for i := range cold {
 		cold[i].Unsteady = true
 	}
 	return slices.Concat(
-		rates(smallRow, batchSystem, 20, 40, 80), rates(smallRow, kafkaSystem, 10, 20, 40), // the ranges overlap
-		rates(smallRow, franzSystem, 5, 10, 20),
-		rates(largeRow, batchSystem, 20, 40, 50), rates(largeRow, kafkaSystem, 21, 20, 21),
-		rates("publish-100b-keyed", batchSystem, 90, 91), rates("publish-100b-keyed", kafkaSystem, 10, 11),
-		rates(clusterRow, batchSystem, 90, 91, 92), cold,
-		delivered(1000, mortardName, 2, 0), delivered(1000, kafkaSystem, 900, 2),
-		delivered(2000, mortardName, 2, 2), delivered(2000, kafkaSystem, 4, 0))
+		rates(SmallRow, Batch, 20, 40, 80), rates(SmallRow, Kafka, 10, 20, 40), // the ranges overlap
+		rates(SmallRow, Franz, 5, 10, 20),
+		rates(LargeRow, Batch, 20, 40, 50), rates(LargeRow, Kafka, 21, 20, 21),
+		rates("publish-100b-keyed", Batch, 90, 91), rates("publish-100b-keyed", Kafka, 10, 11),
+		rates(ClusterRow, Batch, 90, 91, 92), cold,
+		delivered(1000, Mortard, 2, 0), delivered(1000, Kafka, 900, 2),
+		delivered(2000, Mortard, 2, 2), delivered(2000, Kafka, 4, 0))
 }
 
 // delivered returns three rounds of a delivery row, of which some are overloaded.
 func delivered(rate int, system string, ms float64, overloaded int) []Sample {
-	list := rates(deliveryRow(rate), system, 1, 1, 1)
+	list := rates(DeliveryRow(rate), system, 1, 1, 1)
 	for i := range list {
 		list[i].Overloaded = i < overloaded
 		list[i].Latency = &Quantiles{Curve: [][2]float64{{50, 500}, {99, 1000 * ms}}, Max: 2000 * ms}
@@ -124,8 +124,8 @@ func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
 	path := tempPage(t, "perf.md", "<!-- begin performance -->\n<!-- end performance -->")
 	withFlushingKafka := func(perRound ...float64) []Sample {
-		return slices.Concat(comparedSamples(), rates(largeRow, franzSystem, 20, 20, 20),
-			rates(largeRow, kafkaFlushSystem, perRound...))
+		return slices.Concat(comparedSamples(), rates(LargeRow, Franz, 20, 20, 20),
+			rates(LargeRow, KafkaFlush, perRound...))
 	}
 	if err := UpdatePage(path, &Environment{}, withFlushingKafka(5, 10, 21)); err == nil {
 		t.Error("the page got a chart of noise")
@@ -139,10 +139,10 @@ func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
 }
 
 func TestShardAdvice_PrefersFewerShards(t *testing.T) {
-	names := shardSystems(4)
-	samples := slices.Concat(rates(shardsRow, names[0], 50), rates(shardsRow, names[1], 95),
-		rates(shardsRow, names[2], 100))
-	wantAll(t, shardAdvice(groups(samples)), "shards=2,")
+	names := UpToShards(4)
+	samples := slices.Concat(rates(ShardsRow, names[0], 50), rates(ShardsRow, names[1], 95),
+		rates(ShardsRow, names[2], 100))
+	wantAll(t, shardAdvice(Groups(samples)), "shards=2,")
 }
 
 func TestUtilization_NamesTheLimit(t *testing.T) {

@@ -31,7 +31,7 @@ type pairedRatio struct {
 
 // comparePairs takes pairs of our figure and theirs, all above 0. It returns false if they are too few.
 func comparePairs(pairs [][2]float64) (pairedRatio, bool) {
-	if len(pairs) < leastPairs {
+	if len(pairs) < LeastPairs {
 		return pairedRatio{}, false
 	}
 	var ours, theirs, logs []float64
@@ -44,11 +44,11 @@ func comparePairs(pairs [][2]float64) (pairedRatio, bool) {
 
 func (r pairedRatio) String() string { return fmt.Sprintf("%.2f (%.2f-%.2f)", r.ratio, r.low, r.high) }
 
-func (r pairedRatio) verdict(good direction) string {
+func (r pairedRatio) verdict(good Direction) string {
 	switch {
 	case r.low <= 1 && r.high >= 1, max(r.ratio, 1/r.ratio) < leastDifference:
 		return withinNoise
-	case (r.ratio > 1) == (good == higher):
+	case (r.ratio > 1) == (good == Higher):
 		return better
 	default:
 		return worse

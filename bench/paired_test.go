@@ -14,7 +14,7 @@ func simulateTurns(rng *rand.Rand, rounds int, ratio float64) (pairs [][2]float6
 	for round := 1; round <= rounds; round++ {
 		var pair [2]float64
 		speed *= math.Exp(0.2 * rng.NormFloat64())
-		for place, system := range turnOrder([]int{0, 1}, round) {
+		for place, system := range TurnOrder([]int{0, 1}, round) {
 			speed *= 0.99
 			pair[system] = speed * []float64{0.98, 1}[place] * math.Exp(0.05*rng.NormFloat64())
 		}
@@ -39,7 +39,7 @@ func TestComparePairs_FindsADifferenceOnlyWhereThereIsOne(t *testing.T) {
 		rng, right, covered := rand.New(rand.NewPCG(1, uint64(tt.rounds))), 0, 0
 		for range rows {
 			r, _ := comparePairs(simulateTurns(rng, tt.rounds, tt.ratio))
-			if r.verdict(higher) == tt.want {
+			if r.verdict(Higher) == tt.want {
 				right++
 			}
 			if r.low <= tt.ratio && tt.ratio <= r.high {
@@ -55,15 +55,15 @@ func TestComparePairs_FindsADifferenceOnlyWhereThereIsOne(t *testing.T) {
 func TestComparePairs_UsesStudentsInterval(t *testing.T) {
 	// The logarithms are 0.1, 0.2 and 0.3, and t is 4.303 for two degrees of freedom.
 	pairs := [][2]float64{{math.Exp(0.1), 1}, {5 * math.Exp(0.2), 5}, {9 * math.Exp(0.3), 9}}
-	if r, ok := comparePairs(pairs); !ok || r.String() != "1.22 (0.95-1.57)" || r.verdict(lower) != withinNoise {
+	if r, ok := comparePairs(pairs); !ok || r.String() != "1.22 (0.95-1.57)" || r.verdict(Lower) != withinNoise {
 		t.Errorf("got %v", r)
 	}
 	if _, ok := comparePairs(pairs[:2]); ok {
 		t.Error("two pairs have a ratio")
 	}
 	for ratio, want := range map[float64]string{1.02: withinNoise, 1.04: worse, 0.96: better} {
-		if r, _ := comparePairs(slices.Repeat([][2]float64{{ratio, 1}}, 3)); r.verdict(lower) != want {
-			t.Errorf("a steady ratio of %v is %s", ratio, r.verdict(lower))
+		if r, _ := comparePairs(slices.Repeat([][2]float64{{ratio, 1}}, 3)); r.verdict(Lower) != want {
+			t.Errorf("a steady ratio of %v is %s", ratio, r.verdict(Lower))
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pauseProbeRole is the role of the child that calls runPauseProbe.
-	pauseProbeRole = "pause-probe"
+	// PauseProbeRole is the role of the child that calls RunPauseProbe.
+	PauseProbeRole = "pause-probe"
 	// longPause is the least delay that counts as a pause.
 	longPause = time.Millisecond
 	// probeSleep is the probe's period. It sees a pause only from the end of a sleep, so it may miss this much of each.
@@ -86,8 +86,8 @@ func (c threadClock) queued() (time.Duration, error) {
 	return time.Duration(queued), nil
 }
 
-// runPauseProbe is the probe whose result is Pauses. It does no I/O, so a slow disk does not delay it.
-func runPauseProbe(string) error {
+// RunPauseProbe is the probe whose result is Pauses. It does no I/O, so a slow disk does not delay it.
+func RunPauseProbe(string) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	schedstat, err := os.Open(schedstatPath)
@@ -104,13 +104,13 @@ func runPauseProbe(string) error {
 	return json.NewEncoder(os.Stdout).Encode(p)
 }
 
-// watchPauses runs fn and returns the machine's pauses meanwhile. Without the kernel's scheduler statistics it returns
+// WatchPauses runs fn and returns the machine's pauses meanwhile. Without the kernel's scheduler statistics it returns
 // nil, because it could not tell them from a broker that occupies the CPUs.
-func watchPauses(ctx context.Context, fn func() error) (pauses *Pauses, err error) {
+func WatchPauses(ctx context.Context, fn func() error) (pauses *Pauses, err error) {
 	if _, err := os.Stat(schedstatPath); err != nil {
 		return nil, fn()
 	}
-	probe, err := startProbe(ctx, pauseProbeRole, "")
+	probe, err := startProbe(ctx, PauseProbeRole, "")
 	if err != nil {
 		return nil, err
 	}

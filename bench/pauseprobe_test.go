@@ -54,7 +54,7 @@ func TestPauseProbe_RecordsAStopOfItsProcess(t *testing.T) {
 	const length = 200 * time.Millisecond
 	// The probe misses a stop that falls between two sleeps.
 	for range 20 {
-		probe, err := startProbe(t.Context(), pauseProbeRole, "")
+		probe, err := startProbe(t.Context(), PauseProbeRole, "")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +67,7 @@ func TestPauseProbe_RecordsAStopOfItsProcess(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p.explain(float64(length.Microseconds())) {
+		if p.Explain(float64(length.Microseconds())) {
 			return
 		}
 	}

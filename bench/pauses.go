@@ -14,8 +14,8 @@ type Pauses struct {
 	Lengths []float64 `json:",omitempty"`
 }
 
-// lostPercent returns the pauses' share of the time.
-func (p *Pauses) lostPercent() float64 {
+// LostPercent returns the pauses' share of the time.
+func (p *Pauses) LostPercent() float64 {
 	if p.Seconds == 0 {
 		return 0
 	}
@@ -41,7 +41,7 @@ func (p *Pauses) idealP99() (x float64) {
 	return x
 }
 
-// explain reports whether the pauses can explain a p99 in microseconds. It is the one rule for all systems.
-func (p *Pauses) explain(p99 float64) bool {
+// Explain reports whether the pauses can explain a p99 in microseconds. It is the one rule for all systems.
+func (p *Pauses) Explain(p99 float64) bool {
 	return p99 > 0 && p.idealP99() >= explainedShare*p99
 }

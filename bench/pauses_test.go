@@ -26,8 +26,8 @@ func stalledTurn(system string, round int, stall time.Duration, p *Pauses) Sampl
 	for i := range 1000 {
 		load.Record(h, 500*time.Microsecond+max(0, stall-time.Duration(i)*time.Millisecond))
 	}
-	return Sample{Row: deliveryRow(1000), System: system, Size: 1024, Round: round,
-		Latency: poolableQuantiles(h), Pauses: p}
+	return Sample{Row: DeliveryRow(1000), System: system, Size: 1024, Round: round,
+		Latency: PoolableQuantiles(h), Pauses: p}
 }
 
 func TestPauses_ExplainOnlyAStallThatTheProbeShared(t *testing.T) {
@@ -43,8 +43,8 @@ func TestPauses_ExplainOnlyAStallThatTheProbeShared(t *testing.T) {
 		"a short pause is rare": {probed(stall / 40), ""},
 		"nothing watched":       {nil, ""},
 	} {
-		for _, system := range []string{floorName, mortardName, franzSystem, kafkaSystem, rocketSystem} {
-			line := latencyLines(groups([]Sample{stalledTurn(system, 1, stall, tt.pauses)}))[0]
+		for _, system := range []string{Floor, Mortard, Franz, Kafka, RocketMQ} {
+			line := latencyLines(Groups([]Sample{stalledTurn(system, 1, stall, tt.pauses)}))[0]
 			if got := line.remark(); got != tt.want {
 				t.Errorf("%s, %s: the remark is %q, want %q", name, system, got, tt.want)
 			}
@@ -67,11 +67,11 @@ func TestSteal_MarksALineAsNoisy(t *testing.T) {
 	} {
 		var samples []Sample
 		for i, cpu := range tt.turns {
-			s := stalledTurn(kafkaSystem, i+1, 200*time.Millisecond, probed())
+			s := stalledTurn(Kafka, i+1, 200*time.Millisecond, probed())
 			s.CPU = &cpu
 			samples = append(samples, s)
 		}
-		if got := latencyLines(groups(samples))[0].remark(); got != tt.want {
+		if got := latencyLines(Groups(samples))[0].remark(); got != tt.want {
 			t.Errorf("%s: the remark is %q, want %q", name, got, tt.want)
 		}
 	}
@@ -81,12 +81,12 @@ func TestComparison_ClaimsNoLeadOverAPausedTail(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	paused := probed(stall)
 	noisy := probed(slices.Repeat([]time.Duration{stall / 20}, 20)...)
-	for want, theirs := range map[string]*Pauses{better: probed(), pausesText: paused, noisyText: noisy} {
+	for want, theirs := range map[string]*Pauses{better: probed(), PausesText: paused, noisyText: noisy} {
 		var samples []Sample
-		for round := 1; round <= leastPairs; round++ {
-			samples = append(samples, stalledTurn(mortardName, round, 0, probed()),
-				stalledTurn(kafkaSystem, round, stall, theirs))
+		for round := 1; round <= LeastPairs; round++ {
+			samples = append(samples, stalledTurn(Mortard, round, 0, probed()),
+				stalledTurn(Kafka, round, stall, theirs))
 		}
-		wantAll(t, ratiosOnly(againstKafka.table(groups(samples))).Markdown(), "p99 ms | 0.00 (0.00-0.00) | "+want)
+		wantAll(t, ratiosOnly(againstKafka.table(Groups(samples))).Markdown(), "p99 ms | 0.00 (0.00-0.00) | "+want)
 	}
 }

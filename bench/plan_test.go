@@ -17,17 +17,17 @@ func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
 		{"default", func(*Config) {}, "floor mortard-batch", 150},
 		{"base", func(c *Config) { c.Base = "old" },
 			"floor mortard-batch release-batch mortard-franz release-franz", 260},
-		{"Kafka", func(c *Config) { c.Peers = []string{kafkaSystem, kafkaFlushSystem} },
+		{"Kafka", func(c *Config) { c.Peers = []string{Kafka, KafkaFlush} },
 			"floor mortard-batch mortard-franz kafka kafka-flush", 330},
 		{"quick", (*Config).Quick, "floor mortard-batch", 30},
-		{"by name", func(c *Config) { c.Rows, c.Systems = []string{largeRow}, []string{mortardName} },
+		{"by name", func(c *Config) { c.Rows, c.Systems = []string{LargeRow}, []string{Mortard} },
 			"mortard", 6},
 	} {
 		cfg := DefaultConfig()
 		tt.set(&cfg)
 		steps, seconds := cfg.steps(), 0.0
 		for _, st := range steps {
-			if st.name != shardsRow { // it depends on the machine
+			if st.Name != ShardsRow { // it depends on the machine
 				seconds += st.length.Seconds() * float64(st.rounds*len(st.entrants))
 			}
 		}
@@ -35,23 +35,23 @@ func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
 			t.Errorf("%s: publish-1k has %s, and all turns take %.0f s", tt.name, got, seconds)
 		}
 	}
-	if few, many := overviewPlan(2)[shardsRow], overviewPlan(8)[shardsRow]; few.rounds > 0 || len(many.entrants) != 3 {
+	if few, many := overviewPlan(2)[ShardsRow], overviewPlan(8)[ShardsRow]; few.rounds > 0 || len(many.entrants) != 3 {
 		t.Errorf("two CPUs try %v, and eight %v", few.entrants, many.entrants)
 	}
 }
 
 func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Rows, cfg.Peers = RowsIn(tailSet), VersusPeers()
+	cfg.Rows, cfg.Peers = InSet(TailSet), Peers()
 	var total time.Duration
 	nodes := map[int]bool{}
 	for _, st := range cfg.steps() {
-		if messages := st.job.Messages(st.length) * uint64(st.rounds); st.rounds < 5 || messages < 100_000 {
-			t.Errorf("%s has %d turns and %d messages", st.name, st.rounds, messages)
+		if messages := st.Job.Messages(st.length) * uint64(st.rounds); st.rounds < 5 || messages < 100_000 {
+			t.Errorf("%s has %d turns and %d messages", st.Name, st.rounds, messages)
 		}
 		wantInText(t, strings.Join(st.entrants, " "), "mortard mortard-franz kafka-flush kafka")
 		total += st.length * time.Duration(st.rounds*len(st.entrants))
-		nodes[st.nodes] = true
+		nodes[st.Nodes] = true
 	}
 	// Warm-ups, lead-ins and waits need the rest of the 40 minutes.
 	if total > 20*time.Minute || !nodes[1] || !nodes[3] {
@@ -61,7 +61,7 @@ func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
 
 func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
 	for name, turns := range overviewPlan(8) {
-		if turns.rounds < leastPairs {
+		if turns.rounds < LeastPairs {
 			t.Errorf("%s has %d turns", name, turns.rounds)
 		}
 	}
@@ -69,8 +69,8 @@ func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
 
 func TestSteps_AlwaysHaveNeighborsAndClusterLatencyByDefault(t *testing.T) {
 	cfg := DefaultConfig()
-	for _, name := range []string{neighborsRow, clusterDeliveryRow} {
-		if !slices.ContainsFunc(cfg.steps(), func(st step) bool { return st.name == name && !st.rising }) {
+	for _, name := range []string{NeighborsRow, ClusterDeliveryRow} {
+		if !slices.ContainsFunc(cfg.steps(), func(st step) bool { return st.Name == name && !st.rising }) {
 			t.Errorf("%s is missing, or is left out after a rate that saturates the broker", name)
 		}
 	}
@@ -83,11 +83,11 @@ func TestSteps_SteadyRowsFitTheirTime(t *testing.T) {
 	}
 	planned := func() (turns []string) {
 		for _, st := range cfg.steps() {
-			turns = append(turns, st.name+": "+strings.Join(st.entrants, " "))
+			turns = append(turns, st.Name+": "+strings.Join(st.entrants, " "))
 		}
 		return turns
 	}
-	cfg.Rows = RowsIn(steadySet)
+	cfg.Rows = InSet(SteadySet)
 	want := []string{"steady-4: mortard mortard-franz", "steady-1000: mortard mortard-franz",
 		"steady-10000: mortard mortard-franz", "steady-deletion: mortard",
 		"steady-cluster-4: mortard", "steady-cluster-1000: mortard", "steady-cluster-10000: mortard"}
@@ -95,21 +95,21 @@ func TestSteps_SteadyRowsFitTheirTime(t *testing.T) {
 		took > 25*time.Minute {
 		t.Errorf("got %q in %v", got, took)
 	}
-	cfg.Base, cfg.Peers = "old", []string{kafkaSystem, kafkaFlushSystem}
+	cfg.Base, cfg.Peers = "old", []string{Kafka, KafkaFlush}
 	wantInText(t, strings.Join(planned(), "\n"), "steady-deletion: mortard release\n",
 		"steady-10000: mortard release mortard-franz release-franz kafka-flush kafka\n")
-	cfg.Systems = []string{franzSystem}
+	cfg.Systems = []string{Franz}
 	wantInText(t, strings.Join(planned(), "\n"), "steady-cluster-10000: mortard-franz")
 }
 
 func TestWriteSummary_FitsATerminal(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Base, cfg.Peers = "old", VersusPeers()
+	cfg.Base, cfg.Peers = "old", Peers()
 	var samples []Sample
 	for _, st := range cfg.steps() {
 		for i, system := range st.entrants {
 			for round, rate := range []float64{3e6, 30e3 * float64(i+1), 3e6} {
-				samples = append(samples, Sample{Row: st.name, System: system, Size: 1024, Round: round + 1,
+				samples = append(samples, Sample{Row: st.Name, System: system, Size: 1024, Round: round + 1,
 					MsgsPerSec: rate, MBPerSec: 3000, Seconds: 1, CPU: &CPUSplit{Idle: 1}, CPUSecondsPerMillion: 1,
 					PeakRSSBytes: 1e9, Latency: &Quantiles{Curve: [][2]float64{{50, 500}, {99, 100e3}}, Max: 200e3}})
 			}
@@ -127,14 +127,14 @@ func TestWriteSummary_FitsATerminal(t *testing.T) {
 func TestSteps_JobsRunOnlyByNameOrBesideNATS(t *testing.T) {
 	for want, set := range map[string]func(*Config){
 		"":                                       func(*Config) {},
-		"mortard mortard mortard":                func(c *Config) { c.Rows = RowsIn(jobsSet) },
-		"mortard nats mortard nats mortard nats": func(c *Config) { c.Peers = []string{natsSystem} },
+		"mortard mortard mortard":                func(c *Config) { c.Rows = InSet(JobsSet) },
+		"mortard nats mortard nats mortard nats": func(c *Config) { c.Peers = []string{NATS} },
 	} {
 		cfg := DefaultConfig()
 		set(&cfg)
 		var got []string
 		for _, st := range cfg.steps() {
-			if st.isIn(jobsSet) {
+			if st.IsIn(JobsSet) {
 				got = append(got, st.entrants...)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// sumUsage adds up what processes have used. One that has ended meanwhile is left out.
-func sumUsage(pids []int) (harness.Usage, error) {
+// SumUsage adds up what processes have used. One that has ended meanwhile is left out.
+func SumUsage(pids []int) (harness.Usage, error) {
 	var sum harness.Usage
 	for _, pid := range pids {
 		u, err := harness.ReadUsage(pid)
@@ -34,11 +34,11 @@ func sumUsage(pids []int) (harness.Usage, error) {
 	return sum, nil
 }
 
-// cpuTime is the CPU time of some processes: in all, and of the thread that had the most.
-type cpuTime struct{ total, busiestThread time.Duration }
+// CPUTime is the CPU time of some processes: in all, and of the thread that had the most.
+type CPUTime struct{ Total, BusiestThread time.Duration }
 
-// cpuDuring returns the CPU time that processes use while fn runs. Unlike usage, it is not rounded to clock ticks.
-func cpuDuring(pids []int, fn func() error) (cpuTime, error) {
+// CPUDuring returns the CPU time that processes use while fn runs. Unlike usage, it is not rounded to clock ticks.
+func CPUDuring(pids []int, fn func() error) (CPUTime, error) {
 	var errs []error
 	read := func() (sum time.Duration) {
 		for _, pid := range pids {
@@ -48,14 +48,14 @@ func cpuDuring(pids []int, fn func() error) (cpuTime, error) {
 		}
 		return sum
 	}
-	threads, before := readThreadTimes(pids), read()
+	threads, before := ReadThreadTimes(pids), read()
 	err := fn()
-	used := cpuTime{total: read() - before, busiestThread: readThreadTimes(pids).busiestSince(threads)}
+	used := CPUTime{Total: read() - before, BusiestThread: ReadThreadTimes(pids).BusiestSince(threads)}
 	return used, cmp.Or(err, errors.Join(errs...))
 }
 
-// procValue returns the number in the line of a file under /proc that starts with name.
-func procValue(path, name string) (int64, error) {
+// ProcValue returns the number in the line of a file under /proc that starts with name.
+func ProcValue(path, name string) (int64, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err
@@ -68,8 +68,8 @@ func procValue(path, name string) (int64, error) {
 	return 0, fmt.Errorf("%s has no %s", path, name)
 }
 
-// switches adds up the context switches of a process's threads.
-func switches(pid int) (voluntary, involuntary uint64, err error) {
+// Switches adds up the context switches of a process's threads.
+func Switches(pid int) (voluntary, involuntary uint64, err error) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
 	if err != nil {
 		return 0, 0, err
@@ -91,16 +91,16 @@ func switches(pid int) (voluntary, involuntary uint64, err error) {
 	return voluntary, involuntary, nil
 }
 
-// isPaused reports whether a signal has stopped the process.
-func isPaused(pid int) bool {
+// IsPaused reports whether a signal has stopped the process.
+func IsPaused(pid int) bool {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	return err == nil && bytes.Contains(status, []byte("\nState:\tT"))
 }
 
-// preciseTimers sets the timer slack of every thread of this process to 1 ns (proc(5), timerslack_ns): an idle Go
+// PreciseTimers sets the timer slack of every thread of this process to 1 ns (proc(5), timerslack_ns): an idle Go
 // processor otherwise wakes up to 50 us late, which would be counted as the broker's latency. Threads that are started
 // later inherit it.
-func preciseTimers() {
+func PreciseTimers() {
 	tasks, err := os.ReadDir("/proc/self/task")
 	if err != nil {
 		return

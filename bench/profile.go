@@ -66,8 +66,8 @@ func startProfiles(b *harness.Daemon, prefix string, d time.Duration) *profiler 
 	return p
 }
 
-// profileTime is how long startProfiles needs load, for a load of about d.
-func profileTime(d time.Duration) time.Duration {
+// LoadTime is how long startProfiles needs load, for a load of about d.
+func LoadTime(d time.Duration) time.Duration {
 	return time.Duration(max(1, int(d.Seconds()/2))+max(1, int(d.Seconds()/4))+2) * time.Second
 }
 

@@ -10,16 +10,16 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// profileSet collects the profiles of a run.
-type profileSet struct {
-	// dir gets the files.
-	dir   string
+// Set collects the profiles of a run.
+type Set struct {
+	// Dir gets the files.
+	Dir   string
 	taken []profiles
 }
 
-// broker takes the profiles of a broker while fn loads it for profileTime(turn). Their files' names start with name.
-func (s *profileSet) broker(d *harness.Daemon, name string, turn time.Duration, fn func() error) error {
-	p := startProfiles(d, filepath.Join(s.dir, name), turn)
+// Broker takes the profiles of a broker while fn loads it for LoadTime(turn). Their files' names start with name.
+func (s *Set) Broker(d *harness.Daemon, name string, turn time.Duration, fn func() error) error {
+	p := startProfiles(d, filepath.Join(s.Dir, name), turn)
 	err := fn()
 	list, stopErr := p.stop()
 	if err != nil {
@@ -29,9 +29,9 @@ func (s *profileSet) broker(d *harness.Daemon, name string, turn time.Duration, 
 	return stopErr
 }
 
-// client starts a CPU profile of this process, where the Go clients run.
-func (s *profileSet) client(name string) (stop func() error, err error) {
-	f, err := os.Create(filepath.Join(s.dir, name+"-client-cpu.pprof"))
+// Client starts a CPU profile of this process, where the Go clients run.
+func (s *Set) Client(name string) (stop func() error, err error) {
+	f, err := os.Create(filepath.Join(s.Dir, name+"-client-cpu.pprof"))
 	if err != nil {
 		return nil, err
 	}
@@ -44,10 +44,10 @@ func (s *profileSet) client(name string) (stop func() error, err error) {
 	}, nil
 }
 
-// writeSummary writes profiles.md and the folded stacks, if any profile was taken. binary is the broker's.
-func (s *profileSet) writeSummary(binary string) error {
+// WriteSummary writes profiles.md and the folded stacks, if any profile was taken. binary is the broker's.
+func (s *Set) WriteSummary(binary string) error {
 	if len(s.taken) == 0 {
 		return nil
 	}
-	return summarize(binary, s.dir, s.taken)
+	return summarize(binary, s.Dir, s.taken)
 }

@@ -7,38 +7,38 @@ import (
 	"strings"
 )
 
-// brief is a sample in one line of progress.
-func (s *Sample) brief() string {
+// Brief is a sample in one line of progress.
+func (s *Sample) Brief() string {
 	var b strings.Builder
 	if s.MsgsPerSec > 0 {
-		fmt.Fprintf(&b, "%s/s %s MB/s  ", num(s.MsgsPerSec), num(s.MBPerSec))
+		fmt.Fprintf(&b, "%s/s %s MB/s  ", Num(s.MsgsPerSec), Num(s.MBPerSec))
 	}
 	if s.Latency != nil {
-		fmt.Fprintf(&b, "p50 %s p99 %s us", num(s.Latency.P50), num(s.Latency.P99))
+		fmt.Fprintf(&b, "p50 %s p99 %s us", Num(s.Latency.P50), Num(s.Latency.P99))
 	}
 	if f := s.Fault; f != nil {
-		fmt.Fprintf(&b, "  longest %s us, %d of %d faults confirmed in %.2f s, idle %.0f%%", num(s.Latency.Max),
-			f.Confirmed, f.Count, f.Seconds, s.CPU.idlePercent())
+		fmt.Fprintf(&b, "  longest %s us, %d of %d faults confirmed in %.2f s, idle %.0f%%", Num(s.Latency.Max),
+			f.Confirmed, f.Count, f.Seconds, s.CPU.IdlePercent())
 	} else if s.CPU != nil {
-		fmt.Fprintf(&b, "  broker CPU %s us/msg, idle %.0f%%", num(cpu(s)), s.CPU.idlePercent())
+		fmt.Fprintf(&b, "  broker CPU %s us/msg, idle %.0f%%", Num(CPU(s)), s.CPU.IdlePercent())
 	}
 	if s.Overloaded {
-		b.WriteString("  " + overloadedText)
+		b.WriteString("  " + OverloadedText)
 	}
 	if s.Pauses != nil {
-		fmt.Fprintf(&b, "  %s %.1f%%", pausesText, s.Pauses.lostPercent())
+		fmt.Fprintf(&b, "  %s %.1f%%", PausesText, s.Pauses.LostPercent())
 	}
 	if s.BusyDisk {
-		b.WriteString("  " + busyDiskText)
+		b.WriteString("  " + BusyDiskText)
 	}
 	for _, k := range slices.Sorted(maps.Keys(s.Values)) {
-		fmt.Fprintf(&b, "  %s %s", k, num(s.Values[k]))
+		fmt.Fprintf(&b, "  %s %s", k, Num(s.Values[k]))
 	}
 	return b.String()
 }
 
-// num prints a figure with three to four significant digits and without an exponent.
-func num(v float64) string {
+// Num prints a figure with three to four significant digits and without an exponent.
+func Num(v float64) string {
 	switch {
 	case v == 0:
 		return "-"
@@ -55,7 +55,7 @@ func num(v float64) string {
 
 // The remarks on a turn, in the log and in reports.
 const (
-	overloadedText = "overloaded"
-	pausesText     = "pauses"
-	busyDiskText   = "busy disk"
+	OverloadedText = "overloaded"
+	PausesText     = "pauses"
+	BusyDiskText   = "busy disk"
 )

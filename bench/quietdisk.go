@@ -38,9 +38,9 @@ func (s diskState) quietSince(before diskState) bool {
 		s.movedBytes-before.movedBytes <= quietBytes && s.busy-before.busy <= quietBusy
 }
 
-// diskGate delays the turns of a latency row until the disk has finished earlier work. Freeing and discarding the
+// DiskGate delays the turns of a latency row until the disk has finished earlier work. Freeing and discarding the
 // blocks of a large topic can stall every writer for hundreds of milliseconds.
-type diskGate struct {
+type DiskGate struct {
 	flush func() error
 	read  func() (diskState, error)
 	now   func() time.Time
@@ -49,10 +49,10 @@ type diskGate struct {
 	limit time.Duration
 }
 
-// newDiskGate returns a gate for the disk that holds dir, below which all brokers have their data.
-func newDiskGate(dir string, limit time.Duration) *diskGate {
-	return &diskGate{
-		flush: func() error { return flushFileSystem(dir) },
+// NewDiskGate returns a gate for the disk that holds dir, below which all brokers have their data.
+func NewDiskGate(dir string, limit time.Duration) *DiskGate {
+	return &DiskGate{
+		flush: func() error { return FlushFileSystem(dir) },
 		read:  func() (diskState, error) { return readDiskState(dir) },
 		now:   time.Now,
 		sleep: time.Sleep,
@@ -60,9 +60,9 @@ func newDiskGate(dir string, limit time.Duration) *diskGate {
 	}
 }
 
-// await waits until the disk is quiet, and reports whether it is still busy at the limit. After that has happened,
+// Await waits until the disk is quiet, and reports whether it is still busy at the limit. After that has happened,
 // later calls look only once, so that a disk which other programs use prolongs a row by one limit and not by many.
-func (g *diskGate) await(ctx context.Context) (busy bool, err error) {
+func (g *DiskGate) Await(ctx context.Context) (busy bool, err error) {
 	if g.limit < quietWindow {
 		return false, nil
 	}
@@ -84,7 +84,7 @@ func (g *diskGate) await(ctx context.Context) (busy bool, err error) {
 }
 
 // observe watches the disk for one window.
-func (g *diskGate) observe() (quiet bool, err error) {
+func (g *DiskGate) observe() (quiet bool, err error) {
 	before, err := g.read()
 	if err != nil {
 		return false, err

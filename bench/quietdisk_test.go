@@ -8,9 +8,9 @@ import (
 )
 
 // simulatedGate returns a gate with a limit of ten windows, whose disk is a function of the simulated time.
-func simulatedGate(disk func(elapsed time.Duration) diskState) (*diskGate, *time.Duration) {
+func simulatedGate(disk func(elapsed time.Duration) diskState) (*DiskGate, *time.Duration) {
 	elapsed := new(time.Duration)
-	return &diskGate{
+	return &DiskGate{
 		flush: func() error { return nil },
 		read:  func() (diskState, error) { return disk(*elapsed), nil },
 		now:   func() time.Time { return time.Time{}.Add(*elapsed) },
@@ -27,7 +27,7 @@ func TestDiskGate_WaitsUntilEarlierWorkHasEnded(t *testing.T) {
 		"deleted files": func(at time.Duration) diskState { return diskState{removing: at < work} },
 	} {
 		gate, elapsed := simulatedGate(disk)
-		if busy, err := gate.await(t.Context()); busy || err != nil || *elapsed != work+quietWindow {
+		if busy, err := gate.Await(t.Context()); busy || err != nil || *elapsed != work+quietWindow {
 			t.Errorf("%s: busy is %v after %v: %v", name, busy, *elapsed, err)
 		}
 	}
@@ -36,7 +36,7 @@ func TestDiskGate_WaitsUntilEarlierWorkHasEnded(t *testing.T) {
 func TestDiskGate_ReachesItsLimitOnlyOnce(t *testing.T) {
 	gate, elapsed := simulatedGate(func(at time.Duration) diskState { return diskState{busy: at} })
 	for _, want := range []time.Duration{10 * quietWindow, 11 * quietWindow} {
-		if busy, err := gate.await(t.Context()); !busy || err != nil || *elapsed != want {
+		if busy, err := gate.Await(t.Context()); !busy || err != nil || *elapsed != want {
 			t.Errorf("busy is %v after %v, want true after %v: %v", busy, *elapsed, want, err)
 		}
 	}

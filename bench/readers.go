@@ -11,16 +11,16 @@ const (
 	backlogReaders = 4
 )
 
-func readersRow() *row {
-	return &row{name: "quiet-topic", title: "Beside backlog readers", job: load.Job{Kind: load.Deliver, Rate: 1000},
-		trial: besideReaders, systems: []string{mortardName}, turnLength: neighborTurn,
-		figures: quietFigures(figure{"bulk read MB/s", value(bulkReadKey), higher})}
+func readersRow() *Row {
+	return &Row{Name: "quiet-topic", Title: "Beside backlog readers", Job: load.Job{Kind: load.Deliver, Rate: 1000},
+		Trial: besideReaders, Systems: []string{Mortard}, TurnLength: NeighborTurn,
+		Figures: quietFigures(Figure{"bulk read MB/s", Value(BulkReadKey), Higher})}
 }
 
 // besideReaders runs the row's job while several groups read a cached backlog in one partition, again and again.
-func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
+func besideReaders(ctx context.Context, e *Entrant, s *Sample) error {
 	stored := *e
-	stored.row = &row{name: e.row.name, job: load.Job{Kind: load.Drain, Size: kib}, partitions: 1}
+	stored.Row = &Row{Name: e.Row.Name, Job: load.Job{Kind: load.Drain, Size: KiB}, Partitions: 1}
 	err := stored.cacheBacklog(ctx)
 	e.kept = stored.kept
 	if err != nil {
@@ -29,8 +29,8 @@ func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
 	var readers []bulkSpec
 	for range backlogReaders {
 		spec := bulkSpecOf(e, e.kept.Topic)
-		spec.Group, spec.Backlog = e.newName(), e.kept.Count
+		spec.Group, spec.Backlog = e.NewName(), e.kept.Count
 		readers = append(readers, spec)
 	}
-	return e.withJob(ctx, func(quiet load.Job) error { return e.measureBeside(ctx, s, quiet, readers) })
+	return e.WithJob(ctx, func(quiet load.Job) error { return e.measureBeside(ctx, s, quiet, readers) })
 }

@@ -15,10 +15,10 @@ func TestArena_RealJavaBrokers(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("starts Kafka and RocketMQ; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	cfg := briefConfig(t, smallRow, singleRow, deliveryRow(2000), largeBacklogRow, clusterRow, "transactions-100",
+	cfg := briefConfig(t, SmallRow, SingleRow, DeliveryRow(2000), LargeBacklogRow, ClusterRow, "transactions-100",
 		"publish-5000", "publishers-1000", "groups-50", "partitions-1000",
 		"beside-100mb", "java-lz4", "java-zstd", "java-lz4-20000")
-	cfg.Systems = slices.DeleteFunc(VersusPeers(), func(name string) bool { return !isJavaBroker(name) })
+	cfg.Systems = slices.DeleteFunc(Peers(), func(name string) bool { return !IsJavaBroker(name) })
 	cfg.Required = cfg.Systems
 	checkRun(t, cfg)
 }
@@ -28,16 +28,16 @@ func TestArena_RealSlowdownIsFound(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("needs an idle machine; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	cfg := briefConfig(t, largeRow)
+	cfg := briefConfig(t, LargeRow)
 	cfg.MortardSettings, cfg.WarmupLimit = nil, time.Minute
-	cfg.Systems, cfg.Rounds, cfg.Duration = withBase([]string{batchSystem}), 24, time.Second
+	cfg.Systems, cfg.Rounds, cfg.Duration = WithBase([]string{Batch}), 24, time.Second
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
-		return e.withJob(ctx, func(job load.Job) error {
-			if isBase(e.system.name) {
-				defer stall(e.host.pids()[0], job.LeadIn+job.Duration/2, job.Duration/10)()
+	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+		return e.WithJob(ctx, func(job load.Job) error {
+			if IsBase(e.System.Name) {
+				defer stall(e.Server.PIDs()[0], job.LeadIn+job.Duration/2, job.Duration/10)()
 			}
-			return e.measureTimedPart(ctx, s, job)
+			return e.MeasureTimedPart(ctx, s, job)
 		})
 	}
 	a.runRow(t.Context(), st)

@@ -15,21 +15,21 @@ const remoteRoundTrip = 10 * time.Millisecond
 var checkDelayLines = sync.OnceValue(delayline.Supported)
 
 // remoteRows returns the rows in which socket buffers can limit the rate.
-func remoteRows() []*row {
-	clients := []string{batchSystem, franzSystem, kafkaSystem}
-	return []*row{
-		{name: "remote-publish", title: "1 KiB, 10 ms away", job: load.Job{Kind: load.Publish},
-			systems: clients, turnLength: 3 * time.Second / 2, remote: true, extra: true},
-		{name: "remote-backlog", title: "Backlog, 10 ms away", job: load.Job{Kind: load.Drain}, trial: cachedBacklog,
-			systems: clients, turnLength: time.Second, remote: true, extra: true},
+func remoteRows() []*Row {
+	clients := []string{Batch, Franz, Kafka}
+	return []*Row{
+		{Name: "remote-publish", Title: "1 KiB, 10 ms away", Job: load.Job{Kind: load.Publish},
+			Systems: clients, TurnLength: 3 * time.Second / 2, remote: true, Extra: true},
+		{Name: "remote-backlog", Title: "Backlog, 10 ms away", Job: load.Job{Kind: load.Drain}, Trial: cachedBacklog,
+			Systems: clients, TurnLength: time.Second, remote: true, Extra: true},
 	}
 }
 
 // dialer returns how the row's clients connect to a host, or nil if they do so directly.
-func (r *row) dialer(h *Host) (load.DialFunc, error) {
+func (r *Row) dialer(h *Host) (load.DialFunc, error) {
 	switch {
 	case r.remote:
-		return h.remoteDialer(remoteRoundTrip)
+		return h.RemoteDialer(remoteRoundTrip)
 	case r.roundTrip > 0:
 		return load.Dial(r.roundTrip), nil
 	default:

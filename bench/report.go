@@ -9,20 +9,20 @@ import (
 
 // WriteSummary prints the tables of a run.
 func WriteSummary(w io.Writer, samples []Sample) error {
-	_, err := io.WriteString(w, versusReport(groups(samples)).Text())
+	_, err := io.WriteString(w, reportOf(Groups(samples)).Text())
 	return err
 }
 
 // WriteHTML writes the tables and charts as a page that needs no other file.
 func WriteHTML(w io.Writer, env *Environment, samples []Sample) error {
-	page := versusReport(groups(samples))
+	page := reportOf(Groups(samples))
 	page.About = env.String()
 	return page.WriteHTML(w)
 }
 
 // WriteCharts writes the charts into a directory, as SVG files.
 func WriteCharts(dir string, samples []Sample) error {
-	for _, c := range versusReport(groups(samples)).Charts {
+	for _, c := range reportOf(Groups(samples)).Charts {
 		if err := os.WriteFile(filepath.Join(dir, c.File), []byte(c.SVG), 0o644); err != nil {
 			return err
 		}
@@ -33,9 +33,9 @@ func WriteCharts(dir string, samples []Sample) error {
 // WriteTable prints the tables of WriteSummary, and then every figure: its median over the turns, with the range in
 // parentheses.
 func WriteTable(w io.Writer, samples []Sample) error {
-	list := groups(samples)
+	list := Groups(samples)
 	var all []sheet
-	for _, t := range versusReport(list).Tables {
+	for _, t := range reportOf(list).Tables {
 		all = append(all, sheet{t.Title, t.Columns, t.Rows})
 	}
 	all = append(all, mainSheet(list), detailSheet(list), perMessageSheet(list))

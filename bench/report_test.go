@@ -9,7 +9,7 @@ import (
 )
 
 func testSamples() []Sample {
-	samples := slices.Concat(rates(smallRow, batchSystem, 1, 2, 3), rates(smallRow, kafkaSystem, 0.5, 1, 1.5))
+	samples := slices.Concat(rates(SmallRow, Batch, 1, 2, 3), rates(SmallRow, Kafka, 0.5, 1, 1.5))
 	for i := range samples[:3] {
 		s := &samples[i]
 		s.PerMessage = map[string]float64{"commit syscalls": 0.25, "rounds": 0.0012}

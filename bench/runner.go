@@ -23,10 +23,10 @@ const pollInterval = 100 * time.Millisecond
 // A program that calls Run must call it first.
 func ServeAsChild() {
 	child.Main(map[string]func(string) error{
-		floorRole:      serveFloor,
-		pauseProbeRole: runPauseProbe,
-		writerRole:     runWriter,
-		bulkRole:       runBulkClient,
+		FloorRole:      ServeFloor,
+		PauseProbeRole: RunPauseProbe,
+		WriterRole:     RunWriter,
+		BulkRole:       RunBulkClient,
 	})
 }
 
@@ -49,15 +49,15 @@ func Run(ctx context.Context, cfg *Config, log io.Writer) ([]Sample, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	ctx, stop := watchFreeSpace(ctx, cfg.Dir, freeBytes)
+	ctx, stop := watchFreeSpace(ctx, cfg.Dir, FreeBytes)
 	defer stop()
-	preciseTimers()
+	PreciseTimers()
 	a := newArena(cfg, dir, log)
 	samples, err := a.run(ctx)
 	if ctx.Err() != nil { // any other error may be its consequence
 		err = context.Cause(ctx)
 	}
-	return samples, errors.Join(err, a.profiles.writeSummary(cfg.Mortard))
+	return samples, errors.Join(err, a.profiles.WriteSummary(cfg.Mortard))
 }
 
 // reserveBytes is the free space at which a run ends. A broker on a full disk would make its clients wait.

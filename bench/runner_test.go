@@ -18,8 +18,8 @@ func TestMain(m *testing.M) {
 }
 
 func TestRun_AMissingSystemIsReportedBeforeAnythingIsMeasured(t *testing.T) {
-	cfg := briefConfig(t, largeRow)
-	cfg.Base, cfg.Systems, cfg.Required = "", []string{mortardName, releaseName}, []string{releaseName}
+	cfg := briefConfig(t, LargeRow)
+	cfg.Base, cfg.Systems, cfg.Required = "", []string{Mortard, Base}, []string{Base}
 	samples, err := Run(t.Context(), cfg, io.Discard)
 	if len(samples) > 0 || err == nil || !strings.Contains(err.Error(), "release: no --base was given") {
 		t.Errorf("got %d samples and %v", len(samples), err)
@@ -27,8 +27,8 @@ func TestRun_AMissingSystemIsReportedBeforeAnythingIsMeasured(t *testing.T) {
 }
 
 func TestRun_TakesProfilesInATurnOfTheirOwn(t *testing.T) {
-	cfg := briefConfig(t, singleRow)
-	cfg.Systems, cfg.WarmupLimit, cfg.Profile = []string{mortardName}, 0, true
+	cfg := briefConfig(t, SingleRow)
+	cfg.Systems, cfg.WarmupLimit, cfg.Profile = []string{Mortard}, 0, true
 	if samples := checkRun(t, cfg); len(samples) != 1 {
 		t.Errorf("got %d samples, want only that of the turn without profiles", len(samples))
 	}
@@ -52,7 +52,7 @@ func TestConfig_ReportsEveryProblem(t *testing.T) {
 }
 
 func TestRun_LeavesNothingBehindWhenInterrupted(t *testing.T) {
-	cfg := briefConfig(t, largeRow, singleRow)
+	cfg := briefConfig(t, LargeRow, SingleRow)
 	cfg.WarmupLimit, cfg.Base = 0, ""
 	ctx, interrupt := context.WithCancel(t.Context())
 	cfg.Checkpoint = func([]Sample) { interrupt() }

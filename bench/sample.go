@@ -61,11 +61,11 @@ type CPUSplit struct {
 	Idle, Stolen float64
 }
 
-// idlePercent returns the share of the time that nobody used.
-func (c *CPUSplit) idlePercent() float64 { return 100 * c.Idle / c.sum() }
+// IdlePercent returns the share of the time that nobody used.
+func (c *CPUSplit) IdlePercent() float64 { return 100 * c.Idle / c.Sum() }
 
-// sum returns all the time, and never 0.
-func (c *CPUSplit) sum() float64 {
+// Sum returns all the time, and never 0.
+func (c *CPUSplit) Sum() float64 {
 	return max(c.BrokerUser+c.BrokerSystem+c.GeneratorUser+c.GeneratorSystem+c.Other+c.Idle+c.Stolen, 1e-9)
 }
 
@@ -81,11 +81,11 @@ type FaultOutcome struct {
 	Baseline *Sample `json:",omitempty"`
 }
 
-// setResult takes the rates and latencies of a job.
-func (s *Sample) setResult(res load.Result) {
+// SetResult takes the rates and latencies of a job.
+func (s *Sample) SetResult(res load.Result) {
 	s.MsgsPerSec, s.Overloaded = float64(res.Messages)/res.Elapsed.Seconds(), res.Overloaded
 	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
-	s.Latency, s.PublishLatency = poolableQuantiles(res.Latency), poolableQuantiles(res.PublishLatency)
+	s.Latency, s.PublishLatency = PoolableQuantiles(res.Latency), PoolableQuantiles(res.PublishLatency)
 	if s.Trace != nil {
 		s.Trace.locateSlowMessages(res, s.Rate)
 	}

@@ -2,10 +2,10 @@ package bench
 
 import "slices"
 
-// beyondSaturation reports whether mortard was overloaded by a lower rate, or is slower than this one even in batches.
-func beyondSaturation(list []*group, rate float64) bool {
-	return slices.ContainsFunc(list, func(g *group) bool {
-		return (g.system == mortardName && g.overloaded()) ||
-			(g.system == batchSystem && g.row == largeRow && g.spread(msgsPerSec).median < rate)
+// BeyondSaturation reports whether mortard was overloaded by a lower rate, or is slower than this one even in batches.
+func BeyondSaturation(list []*Group, rate float64) bool {
+	return slices.ContainsFunc(list, func(g *Group) bool {
+		return (g.System == Mortard && g.Overloaded()) ||
+			(g.System == Batch && g.Row == LargeRow && g.Spread(MsgsPerSec).Median < rate)
 	})
 }

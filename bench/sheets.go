@@ -16,11 +16,11 @@ type column struct {
 }
 
 var columns = []column{
-	{"msgs/s", msgsPerSec},
-	{"MB/s", mbPerSec},
-	{"p50 us", p50}, {"p99 us", p99}, {"p99.9 us", p999}, {"max us", pMax},
-	{"CPU s/M", cpu},
-	{"RSS MB", rss},
+	{"msgs/s", MsgsPerSec},
+	{"MB/s", MBPerSec},
+	{"p50 us", P50}, {"p99 us", P99}, {"p99.9 us", P999}, {"max us", PMax},
+	{"CPU s/M", CPU},
+	{"RSS MB", RSS},
 }
 
 // sheet is one table of a report.
@@ -30,15 +30,15 @@ type sheet struct {
 	rows    [][]string
 }
 
-func mainSheet(list []*group) sheet {
+func mainSheet(list []*Group) sheet {
 	s := sheet{title: "Results", columns: []string{"row", "system"}}
 	for _, c := range columns {
 		s.columns = append(s.columns, c.name)
 	}
 	for _, g := range list {
-		cells := []string{g.row, g.system}
+		cells := []string{g.Row, g.System}
 		for _, c := range columns {
-			cells = append(cells, g.spread(c.value).String())
+			cells = append(cells, g.Spread(c.value).String())
 		}
 		s.rows = append(s.rows, cells)
 	}
@@ -46,22 +46,22 @@ func mainSheet(list []*group) sheet {
 }
 
 // detailSheet has the figures that only some rows have.
-func detailSheet(list []*group) sheet {
+func detailSheet(list []*Group) sheet {
 	s := sheet{title: "Other measurements", columns: []string{"row", "system", "what", "value"}}
 	for _, g := range list {
-		for _, k := range slices.Sorted(maps.Keys(g.samples[0].Values)) {
-			s.rows = append(s.rows, []string{g.row, g.system, k, g.spread(value(k)).String()})
+		for _, k := range slices.Sorted(maps.Keys(g.Samples[0].Values)) {
+			s.rows = append(s.rows, []string{g.Row, g.System, k, g.Spread(Value(k)).String()})
 		}
 	}
 	return s
 }
 
 // perMessageSheet has the broker's own counters.
-func perMessageSheet(list []*group) sheet {
+func perMessageSheet(list []*Group) sheet {
 	s := sheet{title: "mortard, per message", columns: []string{"row", "system"}}
 	var names []string
 	for _, g := range list {
-		for k := range g.samples[0].PerMessage {
+		for k := range g.Samples[0].PerMessage {
 			if !slices.Contains(names, k) {
 				names = append(names, k)
 			}
@@ -70,12 +70,12 @@ func perMessageSheet(list []*group) sheet {
 	slices.Sort(names)
 	s.columns = append(s.columns, names...)
 	for _, g := range list {
-		if len(g.samples[0].PerMessage) == 0 {
+		if len(g.Samples[0].PerMessage) == 0 {
 			continue
 		}
-		cells := []string{g.row, g.system}
+		cells := []string{g.Row, g.System}
 		for _, k := range names {
-			cells = append(cells, perMessage(g.spread(func(s *Sample) float64 { return s.PerMessage[k] }).median))
+			cells = append(cells, perMessage(g.Spread(func(s *Sample) float64 { return s.PerMessage[k] }).Median))
 		}
 		s.rows = append(s.rows, cells)
 	}
@@ -87,7 +87,7 @@ func perMessage(v float64) string {
 	if v != 0 && v < 0.01 {
 		return fmt.Sprintf("%.2g", v)
 	}
-	return num(v)
+	return Num(v)
 }
 
 func writeSheets(w io.Writer, all []sheet) error {

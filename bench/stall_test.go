@@ -39,13 +39,13 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 		t.Skip("the kernel has no scheduler statistics:", err)
 	}
 	const length = 1500 * time.Millisecond
-	cfg := briefConfig(t, deliveryRow(1000))
-	cfg.Systems, cfg.WarmupLimit, cfg.Duration = []string{mortardName}, 0, length
+	cfg := briefConfig(t, DeliveryRow(1000))
+	cfg.Systems, cfg.WarmupLimit, cfg.Duration = []string{Mortard}, 0, length
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	trial := st.trial
-	st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
+	trial := st.Trial
+	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
 		stalling := *e
-		stalling.client = stallingClient{e.client, e.host.pids()[0], length}
+		stalling.Client = stallingClient{e.Client, e.Server.PIDs()[0], length}
 		return trial(ctx, &stalling, s)
 	}
 	a.runRow(t.Context(), st)
@@ -54,7 +54,7 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 	}
 	s := a.samples[0]
 	for until, q := range map[string]*Quantiles{"publish": s.PublishLatency, "delivery": s.Latency} {
-		if q.P99 < 0.5*float64(length.Microseconds()) || s.Pauses.Seconds == 0 || s.Pauses.explain(q.P99) {
+		if q.P99 < 0.5*float64(length.Microseconds()) || s.Pauses.Seconds == 0 || s.Pauses.Explain(q.P99) {
 			t.Errorf("%s: p99 is %.0f µs, with the pauses %+v", until, q.P99, s.Pauses)
 		}
 	}
@@ -63,18 +63,18 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 // A generator that waited for the broker would record one slow message, not every one that was due meanwhile.
 func TestArena_AStallAppearsInTheTail(t *testing.T) {
 	const length = 50 * time.Millisecond
-	cfg := briefConfig(t, deliveryRow(2000))
-	cfg.Systems, cfg.WarmupLimit = []string{floorName, mortardName}, 0
+	cfg := briefConfig(t, DeliveryRow(2000))
+	cfg.Systems, cfg.WarmupLimit = []string{Floor, Mortard}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
-		return e.withJob(ctx, func(job load.Job) error {
+	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+		return e.WithJob(ctx, func(job load.Job) error {
 			job.Duration, job.Meter = 10*length, func(timed func() error) error {
-				defer stall(e.host.pids()[0], 4*length, length)() // by then the schedule has begun
+				defer stall(e.Server.PIDs()[0], 4*length, length)() // by then the schedule has begun
 				return timed()
 			}
 			job.Group = "g"
-			res, err := e.client.Run(ctx, job, new(atomic.Uint64))
-			s.setResult(res)
+			res, err := e.Client.Run(ctx, job, new(atomic.Uint64))
+			s.SetResult(res)
 			return err
 		})
 	}

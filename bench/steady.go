@@ -20,22 +20,22 @@ const (
 )
 
 // steadyTrial measures the row's job on a new topic, beside a small one that keeps retention at work.
-func steadyTrial(ctx context.Context, e *entrant, s *Sample) error {
+func steadyTrial(ctx context.Context, e *Entrant, s *Sample) error {
 	s.Steady = &SteadyOutcome{}
-	job := e.row.job
-	job.Topic = load.Topic{Name: e.newName(), Partitions: e.row.partitions}
-	job.LeadIn, job.Duration = steadyLeadIn(e.length), e.loadTime()
-	if e.row.steady == steadyExpiring {
+	job := e.Row.Job
+	job.Topic = load.Topic{Name: e.NewName(), Partitions: e.Row.Partitions}
+	job.LeadIn, job.Duration = SteadyLeadIn(e.Length), e.loadTime()
+	if e.Row.Steady == SteadyExpiring {
 		job.Topic.Retention = expiringRetention
 	}
 	recorded := *e
-	recorded.client = &steadyRecorder{Client: e.client, host: e.host.Host, outcome: s.Steady,
-		flushProbe: e.settings.FlushProbe}
+	recorded.Client = &steadyRecorder{Client: e.Client, host: e.Server.Host, outcome: s.Steady,
+		flushProbe: e.Settings.FlushProbe}
 	measure := func(job load.Job) error {
-		return besideTrickle(ctx, e, func() error { return recorded.measureTimedPart(ctx, s, job) })
+		return besideTrickle(ctx, e, func() error { return recorded.MeasureTimedPart(ctx, s, job) })
 	}
 	return e.withTopic(ctx, job.Topic, func() error {
-		if e.row.steady == steadyDeletion {
+		if e.Row.Steady == SteadyDeletion {
 			return besideExpiry(ctx, e, job, s.Steady, measure)
 		}
 		return measure(job)
@@ -43,25 +43,25 @@ func steadyTrial(ctx context.Context, e *entrant, s *Sample) error {
 }
 
 // withTopic creates a topic, calls fn, and deletes the topic.
-func (e *entrant) withTopic(ctx context.Context, t load.Topic, fn func() error) error {
-	if err := e.client.Create(ctx, t); err != nil {
+func (e *Entrant) withTopic(ctx context.Context, t load.Topic, fn func() error) error {
+	if err := e.Client.Create(ctx, t); err != nil {
 		return err
 	}
-	return errors.Join(fn(), e.remove(ctx, t))
+	return errors.Join(fn(), e.Remove(ctx, t))
 }
 
 // besideTrickle calls fn while a small topic with a short retention gets a few messages. Its partitions then start and
 // delete segments all the time, which those of the measured topic would do only after hours.
-func besideTrickle(ctx context.Context, e *entrant, fn func() error) error {
-	topic := load.Topic{Name: e.newName(), Partitions: fewPartitions, Retention: shortestRetention}
+func besideTrickle(ctx context.Context, e *Entrant, fn func() error) error {
+	topic := load.Topic{Name: e.NewName(), Partitions: FewPartitions, Retention: shortestRetention}
 	return e.withTopic(ctx, topic, func() error {
-		job := load.Job{Kind: load.Publish, Topic: topic, Size: kib, RoundRobin: true}
-		sender, err := e.client.(load.Library).Open(ctx, job)
+		job := load.Job{Kind: load.Publish, Topic: topic, Size: KiB, RoundRobin: true}
+		sender, err := e.Client.(load.Library).Open(ctx, job)
 		if err != nil {
 			return err
 		}
 		defer sender.Close()
-		publish := func() error { return sender.Run(fewPartitions, nil) }
+		publish := func() error { return sender.Run(FewPartitions, nil) }
 		if err := publish(); err != nil {
 			return err
 		}
@@ -71,24 +71,24 @@ func besideTrickle(ctx context.Context, e *entrant, fn func() error) error {
 
 // besideExpiry fills another topic, and gives it a short retention when the timed part of the job begins. The broker
 // deletes its files two checkpoints later.
-func besideExpiry(ctx context.Context, e *entrant, job load.Job, o *SteadyOutcome, measure func(load.Job) error) error {
-	o.ExpiredBytes = e.settings.BacklogBytes * 4 / 3
+func besideExpiry(ctx context.Context, e *Entrant, job load.Job, o *SteadyOutcome, measure func(load.Job) error) error {
+	o.ExpiredBytes = e.Settings.BacklogBytes * 4 / 3
 	if err := e.needSpace(o.ExpiredBytes); err != nil {
 		return err
 	}
-	stored := load.Job{Topic: load.Topic{Name: e.newName(), Partitions: fewPartitions}, Size: kib}
+	stored := load.Job{Topic: load.Topic{Name: e.NewName(), Partitions: FewPartitions}, Size: KiB}
 	return e.withTopic(ctx, stored.Topic, func() error {
 		if err := e.fill(ctx, &stored, o.ExpiredBytes, 0); err != nil {
 			return err
 		}
 		job.Meter = func(timed func() error) error {
-			before := e.host.storedBytes()
-			if err := setRetention(ctx, e.host.addr, stored.Topic.Name, shortestRetention); err != nil {
+			before := e.Server.StoredBytes()
+			if err := setRetention(ctx, e.Server.Addr, stored.Topic.Name, shortestRetention); err != nil {
 				return err
 			}
 			err := timed()
 			published := int64(job.Messages(job.Duration)) * int64(job.Size)
-			o.DeletedBytes = max(0, before+published-e.host.storedBytes())
+			o.DeletedBytes = max(0, before+published-e.Server.StoredBytes())
 			return err
 		}
 		return measure(job)
@@ -117,7 +117,7 @@ type steadyRecorder struct {
 
 // Run implements load.Client.
 func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic.Uint64) (load.Result, error) {
-	work, err := newWorkLog(r.host)
+	work, err := NewWorkLog(r.host)
 	if err != nil {
 		return load.Result{}, err
 	}
@@ -127,9 +127,9 @@ func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic
 	job.Meter = func(timed func() error) error {
 		return meter(func() (err error) {
 			if !r.flushProbe {
-				return work.record(timed)
+				return work.Record(timed)
 			}
-			flushes, err = withWriter(ctx, r.host.dir, func() error { return work.record(timed) })
+			flushes, err = WithWriter(ctx, r.host.Dir, func() error { return work.Record(timed) })
 			return err
 		})
 	}
@@ -137,11 +137,11 @@ func (r *steadyRecorder) Run(ctx context.Context, job load.Job, progress *atomic
 	if err != nil {
 		return res, err
 	}
-	r.outcome.Seconds = splitSeconds(res.Timeline, job.Rate)
+	r.outcome.Seconds = SplitSeconds(res.Timeline, job.Rate)
 	for _, flush := range flushes {
-		second := r.outcome.secondAt(flush.Began.Sub(res.Began))
+		second := r.outcome.SecondAt(flush.Began.Sub(res.Began))
 		second.ProbeFlush = max(second.ProbeFlush, float64(flush.Took.Microseconds()))
 	}
-	work.addTo(r.outcome, res.Began)
+	work.AddTo(r.outcome, res.Began)
 	return res, nil
 }

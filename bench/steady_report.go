@@ -30,14 +30,14 @@ type steadyLine struct {
 }
 
 // steadyLines returns the results of one run's steady rows. Those of a system on as many nodes stand together.
-func steadyLines(list []*group) (lines []steadyLine) {
-	eachResult(list, func(r *row, g *group) {
+func steadyLines(list []*Group) (lines []steadyLine) {
+	eachResult(list, func(r *Row, g *Group) {
 		l := steadyLine{latencyLine: pooledLatency(g, wholeLatency)}
-		l.row, l.Load, l.System = r, r.title, r.titleOf(g.system)
-		l.turn = slices.MaxFunc(g.samples, func(a, b *Sample) int {
-			return cmp.Compare(a.Steady.worstP99(), b.Steady.worstP99())
+		l.row, l.Load, l.System = r, r.Title, r.TitleOf(g.System)
+		l.turn = slices.MaxFunc(g.Samples, func(a, b *Sample) int {
+			return cmp.Compare(a.Steady.WorstP99(), b.Steady.WorstP99())
 		})
-		if few := find(list, steadyRowName(r.nodes, fewPartitions), g.system); few != nil && few != g {
+		if few := Find(list, SteadyRowName(r.Nodes, FewPartitions), g.System); few != nil && few != g {
 			l.few = pooledLatency(few, wholeLatency).Latency
 		}
 		lines = append(lines, l)
@@ -47,25 +47,25 @@ func steadyLines(list []*group) (lines []steadyLine) {
 }
 
 func sortSteadyLines(lines []steadyLine) {
-	systemOrder, rowOrder := VersusSystems(), VersusRows()
+	systemOrder, rowOrder := SystemNames(), Names()
 	slices.SortStableFunc(lines, func(a, b steadyLine) int {
-		return cmp.Or(a.row.nodes-b.row.nodes,
+		return cmp.Or(a.row.Nodes-b.row.Nodes,
 			slices.Index(systemOrder, a.system)-slices.Index(systemOrder, b.system),
-			slices.Index(rowOrder, a.row.name)-slices.Index(rowOrder, b.row.name))
+			slices.Index(rowOrder, a.row.Name)-slices.Index(rowOrder, b.row.Name))
 	})
 }
 
 // setup names the system with its number of nodes.
 func (l *steadyLine) setup() string {
-	if l.row.nodes > 1 {
-		return fmt.Sprintf("%s, %d nodes", l.System, l.row.nodes)
+	if l.row.Nodes > 1 {
+		return fmt.Sprintf("%s, %d nodes", l.System, l.row.Nodes)
 	}
 	return l.System
 }
 
 // partitions describes the row without its number of nodes.
 func (l *steadyLine) partitions() string {
-	return strings.TrimSuffix(l.Load, fmt.Sprintf(", %d nodes", l.row.nodes))
+	return strings.TrimSuffix(l.Load, fmt.Sprintf(", %d nodes", l.row.Nodes))
 }
 
 func (l *steadyLine) probed() bool {
@@ -78,7 +78,7 @@ func steadyTable(lines []steadyLine) benchreport.Table {
 	var latencies []latencyLine
 	for _, l := range lines {
 		cells := []string{l.setup(), l.partitions()}
-		for _, micros := range []float64{l.At(50), l.At(99), l.At(99.9), l.Max, l.turn.Steady.worstP99()} {
+		for _, micros := range []float64{l.At(50), l.At(99), l.At(99.9), l.Max, l.turn.Steady.WorstP99()} {
 			cells = append(cells, benchreport.Number(micros/1e3))
 		}
 		for _, percentile := range []float64{99, 99.9} {
@@ -103,20 +103,20 @@ func backgroundTable(lines []steadyLine) benchreport.Table {
 	}
 	for _, l := range lines {
 		outcome := l.turn.Steady
-		cells := []string{l.setup(), l.partitions(), benchreport.Number(cpu(l.turn)),
-			benchreport.Number(l.turn.PerMessage[roundsName])}
+		cells := []string{l.setup(), l.partitions(), benchreport.Number(CPU(l.turn)),
+			benchreport.Number(l.turn.PerMessage[RoundsName])}
 		for _, kind := range workKinds {
 			count := "-"
 			if outcome.WorkCounted {
-				count = benchreport.Count(float64(outcome.count(kind.name)))
+				count = benchreport.Count(float64(outcome.Count(kind.name)))
 			}
 			cells = append(cells, count)
 		}
 		t.Rows = append(t.Rows, cells)
-		if outcome.WorkCounted && outcome.count(stat.WorkSweep.String()) == 0 {
+		if outcome.WorkCounted && outcome.Count(stat.WorkSweep.String()) == 0 {
 			t.Note += fmt.Sprintf("%s with %s completed no sweep; use a longer --duration.\n", l.setup(), l.partitions())
 		}
-		if l.row.steady == steadyDeletion {
+		if l.row.Steady == SteadyDeletion {
 			t.Note += fmt.Sprintf("%s deleted %s MB by retention during its turn.\n", l.System,
 				benchreport.Count(float64(outcome.DeletedBytes)/1e6))
 		}
@@ -130,7 +130,7 @@ func steadyCharts(lines []steadyLine) (charts []benchreport.Chart) {
 	for i, l := range lines {
 		panels = append(panels, l.timeline())
 		if i+1 == len(lines) || lines[i+1].setup() != l.setup() {
-			file := steadyRowName(l.row.nodes, l.system) + ".svg"
+			file := SteadyRowName(l.row.Nodes, l.system) + ".svg"
 			charts = append(charts, benchreport.TimelineChart(file, l.setup()+": delivery p99 of each second", panels))
 			panels = nil
 		}

@@ -13,8 +13,8 @@ import (
 // steadyTurnOf returns a whole turn whose messages take so many ms, and five times as long during a sweep in
 // second 30.
 func steadyTurnOf(row, system string, ms time.Duration) Sample {
-	h, outcome := load.NewHistogram(), &SteadyOutcome{WorkCounted: system != kafkaSystem}
-	for second := range int(steadyTurn / time.Second) {
+	h, outcome := load.NewHistogram(), &SteadyOutcome{WorkCounted: system != Kafka}
+	for second := range int(SteadyTurn / time.Second) {
 		latency, work := ms*time.Millisecond, WorkByKind{"writeback": {Count: 1, DiskMicros: 500}}
 		if second == 30 {
 			latency, work = 5*latency, WorkByKind{"sweep": {Count: 1, DiskMicros: 200_000}}
@@ -26,8 +26,8 @@ func steadyTurnOf(row, system string, ms time.Duration) Sample {
 		outcome.Seconds = append(outcome.Seconds, SteadySecond{P99: micros, Max: micros, Work: work})
 	}
 	return Sample{Row: row, System: system, Size: 1024, Round: 1, Rate: 1000,
-		Latency: poolableQuantiles(h), Steady: outcome, CPUSecondsPerMillion: 250,
-		PerMessage: map[string]float64{roundsName: 1.02}}
+		Latency: PoolableQuantiles(h), Steady: outcome, CPUSecondsPerMillion: 250,
+		PerMessage: map[string]float64{RoundsName: 1.02}}
 }
 
 const steadyPage = "<!-- begin steady -->\n<!-- end steady -->\n" +
@@ -35,8 +35,8 @@ const steadyPage = "<!-- begin steady -->\n<!-- end steady -->\n" +
 	"<!-- begin delivery -->\nthe short run\n<!-- end delivery -->\n"
 
 func TestUpdatePage_KeepsSteadyRatiosWithinARun(t *testing.T) {
-	first := runAt(1, []Sample{steadyTurnOf("steady-4", mortardName, 1), steadyTurnOf("steady-10000", mortardName, 3)})
-	second := runAt(2, []Sample{steadyTurnOf("steady-1000", mortardName, 2), steadyTurnOf("steady-4", kafkaSystem, 4)})
+	first := runAt(1, []Sample{steadyTurnOf("steady-4", Mortard, 1), steadyTurnOf("steady-10000", Mortard, 3)})
+	second := runAt(2, []Sample{steadyTurnOf("steady-1000", Mortard, 2), steadyTurnOf("steady-4", Kafka, 4)})
 	first.Env.Command, second.Env.Command = "mortarbench --rows a", "mortarbench --rows b"
 	path := tempPage(t, "perf.md", steadyPage)
 	if err := UpdatePageFromRuns(path, first, second); err != nil {
@@ -62,7 +62,7 @@ func TestUpdatePage_KeepsSteadyRatiosWithinARun(t *testing.T) {
 }
 
 func TestUpdatePage_RefusesSteadyRunsThatMislead(t *testing.T) {
-	whole := runAt(1, []Sample{steadyTurnOf("steady-4", mortardName, 1)})
+	whole := runAt(1, []Sample{steadyTurnOf("steady-4", Mortard, 1)})
 	for want, change := range map[string]func(*Environment, *SteadyOutcome){
 		"only 60 s":              func(_ *Environment, o *SteadyOutcome) { o.Seconds = o.Seconds[:60] },
 		"without --flush-probe":  func(_ *Environment, o *SteadyOutcome) { o.Seconds[0].ProbeFlush = 1 },
@@ -71,7 +71,7 @@ func TestUpdatePage_RefusesSteadyRunsThatMislead(t *testing.T) {
 		"from different machine": func(e *Environment, _ *SteadyOutcome) { e.CPUs++ },
 		"":                       func(*Environment, *SteadyOutcome) {},
 	} {
-		other := runAt(2, []Sample{steadyTurnOf("steady-deletion", mortardName, 1)})
+		other := runAt(2, []Sample{steadyTurnOf("steady-deletion", Mortard, 1)})
 		outcome := other.Samples[0].Steady
 		outcome.ExpiredBytes, outcome.DeletedBytes = 1000e6, 990e6
 		change(other.Env, outcome)

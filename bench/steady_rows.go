@@ -8,33 +8,33 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// steadyKind says what retention does in a steady row, besides trimming the small topic that all of them have.
-type steadyKind string
+// SteadyKind says what retention does in a steady row, besides trimming the small topic that all of them have.
+type SteadyKind string
 
 const (
-	// steadyPlain keeps the measured topic's messages.
-	steadyPlain steadyKind = "plain"
-	// steadyDeletion is steadyPlain while retention deletes a large topic.
-	steadyDeletion steadyKind = "deletion"
-	// steadyExpiring gives the measured topic a retention of expiringRetention.
-	steadyExpiring steadyKind = "expiring"
+	// SteadyPlain keeps the measured topic's messages.
+	SteadyPlain SteadyKind = "plain"
+	// SteadyDeletion is SteadyPlain while retention deletes a large topic.
+	SteadyDeletion SteadyKind = "deletion"
+	// SteadyExpiring gives the measured topic a retention of expiringRetention.
+	SteadyExpiring SteadyKind = "expiring"
 )
 
 const (
-	// steadyTurn spans four of the broker's sweeps and retention checks, which are 30 s apart.
-	steadyTurn = 2 * time.Minute
+	// SteadyTurn spans four of the broker's sweeps and retention checks, which are 30 s apart.
+	SteadyTurn = 2 * time.Minute
 	steadyRate = 1000
 	// expiringRetention makes each partition start a segment at every retention check.
 	expiringRetention = 10 * time.Second
 )
 
-var steadyPartitions = []int{fewPartitions, 1000, 10_000}
+var steadyPartitions = []int{FewPartitions, 1000, 10_000}
 
-// steadyLeadIn returns the untimed load before a turn. By default it visits each of 10,000 partitions once.
-func steadyLeadIn(turn time.Duration) time.Duration { return turn / 12 }
+// SteadyLeadIn returns the untimed load before a turn. By default it visits each of 10,000 partitions once.
+func SteadyLeadIn(turn time.Duration) time.Duration { return turn / 12 }
 
-// steadyRowName returns the name of a steady row on one node or three.
-func steadyRowName(nodes int, suffix any) string {
+// SteadyRowName returns the name of a steady row on one node or three.
+func SteadyRowName(nodes int, suffix any) string {
 	if nodes > 1 {
 		return fmt.Sprint("steady-cluster-", suffix)
 	}
@@ -42,36 +42,36 @@ func steadyRowName(nodes int, suffix any) string {
 }
 
 // steadyRows returns the steady rows on one node or three.
-func steadyRows(nodes int) (rows []*row) {
-	all, native := []string{mortardName, franzSystem, kafkaFlushSystem, kafkaSystem}, []string{mortardName}
+func steadyRows(nodes int) (rows []*Row) {
+	all, native := []string{Mortard, Franz, KafkaFlush, Kafka}, []string{Mortard}
 	for _, partitions := range steadyPartitions {
-		r := &row{name: steadyRowName(nodes, partitions), steady: steadyPlain, partitions: partitions, systems: all,
-			title: benchreport.Count(float64(partitions)) + " partitions"}
+		r := &Row{Name: SteadyRowName(nodes, partitions), Steady: SteadyPlain, Partitions: partitions, Systems: all,
+			Title: benchreport.Count(float64(partitions)) + " partitions"}
 		if nodes > 1 { // both ports would take over half an hour
-			r.title += fmt.Sprintf(", %d nodes", nodes)
-			r.defaultSystems = native
+			r.Title += fmt.Sprintf(", %d nodes", nodes)
+			r.DefaultSystems = native
 		}
 		rows = append(rows, r)
 	}
 	if nodes == 1 {
 		// Kafka checks retention every 5 minutes, so it would delete nothing in most turns.
-		ours := []string{mortardName, franzSystem}
+		ours := []string{Mortard, Franz}
 		rows = append(rows,
-			&row{name: steadyRowName(nodes, steadyDeletion), title: "4 partitions, beside a deletion",
-				steady: steadyDeletion, partitions: fewPartitions, systems: ours, defaultSystems: native},
-			&row{name: steadyRowName(nodes, steadyExpiring), title: "1,000 partitions, all expiring",
-				steady: steadyExpiring, partitions: 1000, systems: ours, defaultSystems: native})
+			&Row{Name: SteadyRowName(nodes, SteadyDeletion), Title: "4 partitions, beside a deletion",
+				Steady: SteadyDeletion, Partitions: FewPartitions, Systems: ours, DefaultSystems: native},
+			&Row{Name: SteadyRowName(nodes, SteadyExpiring), Title: "1,000 partitions, all expiring",
+				Steady: SteadyExpiring, Partitions: 1000, Systems: ours, DefaultSystems: native})
 	}
 	for _, r := range rows {
-		r.job = load.Job{Kind: load.Deliver, Rate: steadyRate, RoundRobin: true}
-		r.trial, r.nodes, r.extra = steadyTrial, nodes, true
-		r.defaultRounds, r.turnLength = 1, steadyTurn
-		if r.steady != steadyExpiring { // that one runs only by name
-			r.sets = []string{steadySet}
+		r.Job = load.Job{Kind: load.Deliver, Rate: steadyRate, RoundRobin: true}
+		r.Trial, r.Nodes, r.Extra = steadyTrial, nodes, true
+		r.DefaultRounds, r.TurnLength = 1, SteadyTurn
+		if r.Steady != SteadyExpiring { // that one runs only by name
+			r.sets = []string{SteadySet}
 		}
 	}
 	return rows
 }
 
-// allSteadyRows includes the one that steadySet lacks.
-func allSteadyRows() []string { return rowNames(func(r *row) bool { return r.steady != "" }) }
+// AllSteadyRows includes the one that SteadySet lacks.
+func AllSteadyRows() []string { return rowNames(func(r *Row) bool { return r.Steady != "" }) }

@@ -14,7 +14,7 @@ import (
 
 func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 	cfg := briefConfig(t, "steady-deletion")
-	cfg.Systems, cfg.WarmupLimit = []string{mortardName, franzSystem}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{Mortard, Franz}, 0
 	cfg.FlushProbe = true
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	a.runRow(t.Context(), st)
@@ -23,7 +23,7 @@ func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 	}
 	for _, s := range a.samples {
 		o := s.Steady
-		if s.Messages != 20 || !o.WorkCounted || len(o.Seconds) != 1 || min(o.worstP99(), o.Seconds[0].ProbeFlush) <= 0 {
+		if s.Messages != 20 || !o.WorkCounted || len(o.Seconds) != 1 || min(o.WorstP99(), o.Seconds[0].ProbeFlush) <= 0 {
 			t.Errorf("%s: got %d messages and %+v", s.System, s.Messages, o)
 		}
 	}
@@ -38,15 +38,15 @@ func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 
 func TestSteady_SendsEachMessageToTheNextPartition(t *testing.T) {
 	cfg := briefConfig(t, "steady-4")
-	cfg.Systems, cfg.WarmupLimit = []string{mortardName, franzSystem}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{Mortard, Franz}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.partitions = 11 // each gets one message at first, and two of the 22 in the lead-in and the turn
-	st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
-		return e.withJob(ctx, func(job load.Job) error {
+	st.Partitions = 11 // each gets one message at first, and two of the 22 in the lead-in and the turn
+	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+		return e.WithJob(ctx, func(job load.Job) error {
 			var metrics bytes.Buffer
-			err := errors.Join(e.measureTimedPart(ctx, s, job), e.host.daemons()[0].Fetch("/metrics", &metrics))
+			err := errors.Join(e.MeasureTimedPart(ctx, s, job), e.Server.Daemons()[0].Fetch("/metrics", &metrics))
 			third := regexp.MustCompile(`(?m)^mortarmq_partition_last_seq\{.*"` + job.Topic.Name + `".*\} 3$`)
-			if got := len(third.FindAll(metrics.Bytes(), -1)); got != st.partitions {
+			if got := len(third.FindAll(metrics.Bytes(), -1)); got != st.Partitions {
 				t.Errorf("%s: %d partitions have three messages", s.System, got)
 			}
 			return err

@@ -18,8 +18,8 @@ type workInterval struct {
 	work   WorkByKind
 }
 
-// workLog follows the background work of a host's brokers.
-type workLog struct {
+// WorkLog follows the background work of a host's brokers.
+type WorkLog struct {
 	// nodes is empty if the brokers do not report their work.
 	nodes     []*harness.Daemon
 	intervals []workInterval
@@ -28,9 +28,9 @@ type workLog struct {
 	lastAt time.Time
 }
 
-// newWorkLog returns a log that stays empty for a broker other than mortard.
-func newWorkLog(h *Host) (*workLog, error) {
-	l := &workLog{nodes: h.daemons()}
+// NewWorkLog returns a log that stays empty for a broker other than mortard.
+func NewWorkLog(h *Host) (*WorkLog, error) {
+	l := &WorkLog{nodes: h.Daemons()}
 	if !l.isAvailable() {
 		return l, nil
 	}
@@ -41,9 +41,9 @@ func newWorkLog(h *Host) (*workLog, error) {
 	return l, err
 }
 
-func (l *workLog) isAvailable() bool { return len(l.nodes) > 0 }
+func (l *WorkLog) isAvailable() bool { return len(l.nodes) > 0 }
 
-func (l *workLog) read() (WorkByKind, error) {
+func (l *WorkLog) read() (WorkByKind, error) {
 	reading := WorkByKind{}
 	for _, d := range l.nodes {
 		var counters struct {
@@ -57,14 +57,14 @@ func (l *workLog) read() (WorkByKind, error) {
 			return nil, fmt.Errorf("read the background work: %w", err)
 		}
 		for _, c := range counters.Background {
-			reading.add(c.Kind, Work{Count: c.Count, DiskMicros: c.DiskMicros})
+			reading.Add(c.Kind, Work{Count: c.Count, DiskMicros: c.DiskMicros})
 		}
 	}
 	return reading, nil
 }
 
-// record reads the counters every second while fn runs, and before and after it.
-func (l *workLog) record(fn func() error) error {
+// Record reads the counters every second while fn runs, and before and after it.
+func (l *WorkLog) Record(fn func() error) error {
 	if !l.isAvailable() {
 		return fn()
 	}
@@ -74,23 +74,23 @@ func (l *workLog) record(fn func() error) error {
 	return errors.Join(repeat.During(time.Second, l.sample, fn), l.sample())
 }
 
-func (l *workLog) sample() error {
+func (l *WorkLog) sample() error {
 	reading, err := l.read()
 	if err != nil {
 		return err
 	}
 	at := time.Now()
 	if l.last != nil {
-		l.intervals = append(l.intervals, workInterval{at.Add(-at.Sub(l.lastAt) / 2), reading.since(l.last)})
+		l.intervals = append(l.intervals, workInterval{at.Add(-at.Sub(l.lastAt) / 2), reading.Since(l.last)})
 	}
 	l.last, l.lastAt = reading, at
 	return nil
 }
 
-// addTo adds the recorded work to the seconds of a turn that began then.
-func (l *workLog) addTo(o *SteadyOutcome, began time.Time) {
+// AddTo adds the recorded work to the seconds of a turn that began then.
+func (l *WorkLog) AddTo(o *SteadyOutcome, began time.Time) {
 	o.WorkCounted = l.isAvailable()
 	for _, interval := range l.intervals {
-		o.secondAt(interval.middle.Sub(began)).addWork(interval.work)
+		o.SecondAt(interval.middle.Sub(began)).AddWork(interval.work)
 	}
 }

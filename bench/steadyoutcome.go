@@ -27,44 +27,44 @@ type SteadySecond struct {
 	Work WorkByKind `json:",omitempty"`
 }
 
-// splitSeconds takes the messages to have completed in the order in which they were due, which is nearly so.
-func splitSeconds(latencies []time.Duration, rate float64) (seconds []SteadySecond) {
+// SplitSeconds takes the messages to have completed in the order in which they were due, which is nearly so.
+func SplitSeconds(latencies []time.Duration, rate float64) (seconds []SteadySecond) {
 	for part := range slices.Chunk(latencies, int(rate)) {
 		h := load.NewHistogram()
 		for _, latency := range part {
 			load.Record(h, latency)
 		}
-		q := quantiles(h)
+		q := QuantilesOf(h)
 		seconds = append(seconds, SteadySecond{P99: q.P99, Max: q.Max})
 	}
 	return seconds
 }
 
-// secondAt returns the second that contains a time since the turn began, or else the first or the last.
-func (o *SteadyOutcome) secondAt(since time.Duration) *SteadySecond {
+// SecondAt returns the second that contains a time since the turn began, or else the first or the last.
+func (o *SteadyOutcome) SecondAt(since time.Duration) *SteadySecond {
 	return &o.Seconds[min(max(int(since/time.Second), 0), len(o.Seconds)-1)]
 }
 
-// addWork adds background work to the second.
-func (s *SteadySecond) addWork(work WorkByKind) {
+// AddWork adds background work to the second.
+func (s *SteadySecond) AddWork(work WorkByKind) {
 	if s.Work == nil {
 		s.Work = WorkByKind{}
 	}
 	for kind, w := range work {
-		s.Work.add(kind, w)
+		s.Work.Add(kind, w)
 	}
 }
 
-// worstP99 returns the highest p99 of one second.
-func (o *SteadyOutcome) worstP99() (worst float64) {
+// WorstP99 returns the highest p99 of one second.
+func (o *SteadyOutcome) WorstP99() (worst float64) {
 	for _, s := range o.Seconds {
 		worst = max(worst, s.P99)
 	}
 	return worst
 }
 
-// count returns how often a kind of background work was done.
-func (o *SteadyOutcome) count(kind string) (sum int64) {
+// Count returns how often a kind of background work was done.
+func (o *SteadyOutcome) Count(kind string) (sum int64) {
 	for _, s := range o.Seconds {
 		sum += s.Work[kind].Count
 	}
@@ -81,13 +81,13 @@ type Work struct {
 // WorkByKind has background work by the broker's name for it, summed over all nodes and shards.
 type WorkByKind map[string]Work
 
-// add adds work of one kind.
-func (w WorkByKind) add(kind string, more Work) {
+// Add adds work of one kind.
+func (w WorkByKind) Add(kind string, more Work) {
 	w[kind] = Work{Count: w[kind].Count + more.Count, DiskMicros: w[kind].DiskMicros + more.DiskMicros}
 }
 
-// since returns the kinds that have changed since an earlier reading, and by how much.
-func (w WorkByKind) since(before WorkByKind) WorkByKind {
+// Since returns the kinds that have changed since an earlier reading, and by how much.
+func (w WorkByKind) Since(before WorkByKind) WorkByKind {
 	done := WorkByKind{}
 	for kind, total := range w {
 		if earlier := before[kind]; total != earlier {

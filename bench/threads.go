@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// threadTimes is how long each thread of some processes has run, by the path of its schedstat (proc(5)).
-type threadTimes map[string]time.Duration
+// ThreadTimes is how long each thread of some processes has run, by the path of its schedstat (proc(5)).
+type ThreadTimes map[string]time.Duration
 
-// readThreadTimes leaves out the threads that end meanwhile.
-func readThreadTimes(pids []int) threadTimes {
-	times := threadTimes{}
+// ReadThreadTimes leaves out the threads that end meanwhile.
+func ReadThreadTimes(pids []int) ThreadTimes {
+	times := ThreadTimes{}
 	for _, pid := range pids {
 		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
 		for _, file := range files {
@@ -26,8 +26,8 @@ func readThreadTimes(pids []int) threadTimes {
 	return times
 }
 
-// busiestSince returns the most that any one thread has run since an earlier reading.
-func (t threadTimes) busiestSince(before threadTimes) (most time.Duration) {
+// BusiestSince returns the most that any one thread has run since an earlier reading.
+func (t ThreadTimes) BusiestSince(before ThreadTimes) (most time.Duration) {
 	for thread, ran := range t {
 		most = max(most, ran-before[thread])
 	}

@@ -14,11 +14,11 @@ const traceNote = "Slow: when the first and the last message were due that took 
 	"Files: new journal files. Store: the MB of writeback and new files. GC: the broker's collections.\n" +
 	"Writer: the longest flush of another process, and the MB that the device moved during it."
 
-func traceTable(list []*group) benchreport.Table {
+func traceTable(list []*Group) benchreport.Table {
 	table := benchreport.Table{Title: "Traced turns, in ms", Note: traceNote, Columns: []string{"System", "Turn",
 		"p99", "Max", "at", "Slow", "Flush", "over", "Broker", "over", "Files", "Store", "GC", "Writer", "at", "MB"}}
-	eachResult(list, func(r *row, g *group) {
-		for _, s := range g.samples {
+	eachResult(list, func(r *Row, g *Group) {
+		for _, s := range g.Samples {
 			if s.Trace != nil {
 				table.Rows = append(table.Rows, traceCells(r, s))
 			}
@@ -27,7 +27,7 @@ func traceTable(list []*group) benchreport.Table {
 	return table
 }
 
-func traceCells(r *row, s *Sample) []string {
+func traceCells(r *Row, s *Sample) []string {
 	t, number := s.Trace, benchreport.Number
 	offset := func(d time.Duration) string { return fmt.Sprint(d.Milliseconds()) }
 	total := func(counter string) float64 { return s.PerMessage[counter] * float64(s.Messages) }
@@ -36,11 +36,11 @@ func traceCells(r *row, s *Sample) []string {
 		slow = offset(t.SlowFrom) + "-" + offset(t.SlowUntil)
 	}
 	return []string{
-		r.titleOf(s.System), fmt.Sprint(s.Round),
+		r.TitleOf(s.System), fmt.Sprint(s.Round),
 		number(s.Latency.P99 / 1e3), number(s.Latency.Max / 1e3), offset(t.SlowestAt), slow,
 		number(t.MeanFlushSeconds * 1e3), number(t.LongestFlushAboveSeconds * 1e3),
 		number(t.MeanPublishSeconds * 1e3), number(t.LongestPublishAboveSeconds * 1e3),
-		fmt.Sprint(t.NewJournalFiles), number(total(segmentBytesName) / 1e6), benchreport.Count(total(collectionsName)),
+		fmt.Sprint(t.NewJournalFiles), number(total(SegmentBytesName) / 1e6), benchreport.Count(total(CollectionsName)),
 		number(t.Writer.Took.Seconds() * 1e3), offset(t.Writer.Began.Sub(t.Began)),
 		number(float64(t.Writer.DeviceBytes) / 1e6),
 	}

@@ -4,7 +4,7 @@ import "testing"
 
 func TestTrace_ReadsARealBrokerAndWriter(t *testing.T) {
 	cfg := briefConfig(t, "trace-100000")
-	cfg.Systems, cfg.WarmupLimit = []string{mortardName}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{Mortard}, 0
 	a := newTestArena(t, cfg)
 	a.runRow(t.Context(), cfg.steps()[0])
 	if len(a.samples) != 1 {
@@ -15,7 +15,7 @@ func TestTrace_ReadsARealBrokerAndWriter(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	for _, h := range a.hosts {
-		if r, err := h.readJournals(); err != nil || r.files < 2 || len(r.flushes.countWithin) == 0 {
+		if r, err := h.ReadJournals(); err != nil || r.Files < 2 || len(r.Flushes.CountWithin) == 0 {
 			t.Errorf("got %+v and %v", r, err)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// writerRole is the role of the child that calls runWriter.
-	writerRole = "writer"
+	// WriterRole is the role of the child that calls RunWriter.
+	WriterRole = "writer"
 	// The writer overwrites and flushes writerBytes, and then sleeps for writerSleep.
 	writerBytes = 4 << 10
 	writerSleep = 10 * time.Millisecond
@@ -28,10 +28,10 @@ type WriterFlush struct {
 	DeviceBytes int64
 }
 
-// withWriter runs fn beside the independent writer, whose file is in dir. It returns the writer's longest flush of
+// WithWriter runs fn beside the independent writer, whose file is in dir. It returns the writer's longest flush of
 // each second.
-func withWriter(ctx context.Context, dir string, fn func() error) (flushes []WriterFlush, err error) {
-	writer, err := startProbe(ctx, writerRole, filepath.Join(dir, "writer"))
+func WithWriter(ctx context.Context, dir string, fn func() error) (flushes []WriterFlush, err error) {
+	writer, err := startProbe(ctx, WriterRole, filepath.Join(dir, "writer"))
 	if err != nil {
 		return nil, err
 	}
@@ -39,9 +39,9 @@ func withWriter(ctx context.Context, dir string, fn func() error) (flushes []Wri
 	return flushes, err
 }
 
-// runWriter is the probe that shares only the device with the broker. Its result is the longest WriterFlush of each
+// RunWriter is the probe that shares only the device with the broker. Its result is the longest WriterFlush of each
 // second.
-func runWriter(path string) error {
+func RunWriter(path string) error {
 	file, err := os.Create(path)
 	if err != nil {
 		return err

@@ -2,9 +2,9 @@ package bench
 
 import "slices"
 
-// turnOrder returns the order of the systems in a round, from 1. An even round reverses the one before it, which
+// TurnOrder returns the order of the systems in a round, from 1. An even round reverses the one before it, which
 // cancels a steady drift. The next two rounds begin with another system, so that none always follows the same one.
-func turnOrder[S any](systems []S, round int) []S {
+func TurnOrder[S any](systems []S, round int) []S {
 	if len(systems) == 0 {
 		return nil
 	}

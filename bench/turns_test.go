@@ -6,7 +6,7 @@ func TestTurnOrder_FavorsNoSystem(t *testing.T) {
 	for n := 2; n <= 3; n++ {
 		places := map[[2]int]int{}
 		for round := 1; round <= 12; round++ {
-			for place, system := range turnOrder([]int{0, 1, 2}[:n], round) {
+			for place, system := range TurnOrder([]int{0, 1, 2}[:n], round) {
 				places[[2]int{system, place}]++
 			}
 		}

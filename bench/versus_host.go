@@ -20,8 +20,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// jvmPeer is a running Java broker.
-type jvmPeer interface {
+// JVM is a running Java broker.
+type JVM interface {
 	Brokers() []int
 	Alive() context.Context
 	Signal(syscall.Signal)
@@ -29,45 +29,45 @@ type jvmPeer interface {
 	Kill()
 }
 
-// hostKey identifies a host.
-type hostKey struct {
-	broker *broker
-	nodes  int
-	// peerRoundTrip is added between the nodes of mortard.
-	peerRoundTrip time.Duration
-	// faults prepares the nodes for faults.
-	faults bool
-	// links is set for the hosts of the rows that compare links.
-	links linkKind
+// Key identifies a host.
+type Key struct {
+	Broker *Broker
+	Nodes  int
+	// PeerRoundTrip is added between the nodes of mortard.
+	PeerRoundTrip time.Duration
+	// Faults prepares the nodes for faults.
+	Faults bool
+	// Links is set for the hosts of the rows that compare links.
+	Links LinkKind
 }
 
 // String names the host's directory and its log.
-func (k hostKey) String() string {
-	if k.faults {
-		return k.broker.name + "-faults"
+func (k Key) String() string {
+	if k.Faults {
+		return k.Broker.Name + "-faults"
 	}
-	if k.links != "" {
-		return k.broker.name + "-links-" + string(k.links)
+	if k.Links != "" {
+		return k.Broker.Name + "-links-" + string(k.Links)
 	}
-	if k.peerRoundTrip > 0 {
-		return fmt.Sprint(k.broker.name, "-", k.nodes, "-", k.peerRoundTrip)
+	if k.PeerRoundTrip > 0 {
+		return fmt.Sprint(k.Broker.Name, "-", k.Nodes, "-", k.PeerRoundTrip)
 	}
-	return fmt.Sprint(k.broker.name, "-", k.nodes)
+	return fmt.Sprint(k.Broker.Name, "-", k.Nodes)
 }
 
 // Host is a running broker, of one node or three, that serves many turns. It has one of nodes, jvm and process.
 type Host struct {
-	key hostKey
-	dir string
-	// addr is the port of the broker's own protocol, and kafkaAddr that of Kafka's.
-	addr, kafkaAddr string
-	// tls is for the clients of a host with a certificate.
-	tls *tls.Config
+	Key Key
+	Dir string
+	// Addr is the port of the broker's own protocol, and KafkaAddr that of Kafka's.
+	Addr, KafkaAddr string
+	// TLS is for the clients of a host with a certificate.
+	TLS *tls.Config
 
-	// nodes are those of a mortard, by id. firstLeader is the one that led when they had started.
-	nodes       harness.Nodes
+	// Nodes are those of a mortard, by id. firstLeader is the one that led when they had started.
+	Nodes       harness.Nodes
 	firstLeader int
-	jvm         jvmPeer
+	JVM         JVM
 	// process is the floor or NATS.
 	process *serverProcess
 
@@ -75,22 +75,22 @@ type Host struct {
 	network *shapedlink.Network
 	// line is opened for the first remote row.
 	line *delayline.Line
-	// disks has each node's disk, if the host is for faults and this machine can stall one.
-	disks []*stalldisk.Disk
-	// assignment, if set, has the replicas of Kafka's topics.
-	assignment []int32
+	// Disks has each node's disk, if the host is for faults and this machine can stall one.
+	Disks []*stalldisk.Disk
+	// Assignment, if set, has the replicas of Kafka's topics.
+	Assignment []int32
 }
 
-// startHost starts a broker with its data in dir, unless the broker keeps it in memory.
-func startHost(ctx context.Context, o *Options, key hostKey, dir string) (h *Host, err error) {
-	if key.broker.inMemory {
-		dir, err = os.MkdirTemp(tmpfsDir, "mortarmq-bench-")
+// Start starts a broker with its data in dir, unless the broker keeps it in memory.
+func Start(ctx context.Context, o *Options, key Key, dir string) (h *Host, err error) {
+	if key.Broker.InMemory {
+		dir, err = os.MkdirTemp(TmpfsDir, "mortarmq-bench-")
 		if err != nil {
 			return nil, err
 		}
 	}
-	h = &Host{key: key}
-	h.dir, err = filepath.Abs(dir)
+	h = &Host{Key: key}
+	h.Dir, err = filepath.Abs(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -101,28 +101,28 @@ func startHost(ctx context.Context, o *Options, key hostKey, dir string) (h *Hos
 }
 
 func (h *Host) start(ctx context.Context, o *Options) error {
-	log, err := filepath.Abs(filepath.Join(o.Out, h.key.String()+".log"))
+	log, err := filepath.Abs(filepath.Join(o.Out, h.Key.String()+".log"))
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(h.dir, 0o750); err != nil {
+	if err := os.MkdirAll(h.Dir, 0o750); err != nil {
 		return err
 	}
-	if h.key.faults && checkDiskStalls() == nil {
+	if h.Key.Faults && CheckDiskStalls() == nil {
 		if err := h.mountDisks(ctx, o.DiskMiB); err != nil {
 			return err
 		}
 	}
-	java := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: o.heap(), Failover: h.key.faults}
-	switch h.key.broker.program {
-	case floorProgram:
+	java := jvmpeer.Options{Dir: h.Dir, Log: log, HeapMiB: o.Heap(), Failover: h.Key.Faults}
+	switch h.Key.Broker.Program {
+	case FloorProgram:
 		return h.startFloor(ctx, o.FloorBytes)
-	case natsProgram:
+	case NATSProgram:
 		return h.startNATS(ctx, log)
-	case kafkaProgram:
+	case KafkaProgram:
 		return h.startKafka(ctx, java)
-	case rocketProgram:
-		h.jvm, err = jvmpeer.StartRocketMQ(ctx, java, h.key.broker.flush)
+	case RocketMQProgram:
+		h.JVM, err = jvmpeer.StartRocketMQ(ctx, java, h.Key.Broker.Flush)
 		return err
 	default:
 		return h.startMortard(ctx, o)
@@ -130,32 +130,32 @@ func (h *Host) start(ctx context.Context, o *Options) error {
 }
 
 func (h *Host) startKafka(ctx context.Context, o jvmpeer.Options) (err error) {
-	if h.key.faults {
-		h.assignment = kafkaFaultReplicas
+	if h.Key.Faults {
+		h.Assignment = kafkaFaultReplicas
 	}
 	o.KeyStore, err = h.certify()
 	if err != nil {
 		return err
 	}
-	k, err := jvmpeer.StartKafka(ctx, o, h.key.nodes)
+	k, err := jvmpeer.StartKafka(ctx, o, h.Key.Nodes)
 	if err != nil {
 		return err
 	}
-	h.jvm, h.kafkaAddr = k, k.Addr
+	h.JVM, h.KafkaAddr = k, k.Addr
 	return nil
 }
 
-// runs reports whether the host's broker is the program.
-func (h *Host) runs(p program) bool { return h.key.broker.program == p }
+// Runs reports whether the host's broker is the program.
+func (h *Host) Runs(p Program) bool { return h.Key.Broker.Program == p }
 
-// isMortard reports whether the broker is any build of mortard.
-func (h *Host) isMortard() bool { return h.nodes != nil }
+// IsMortard reports whether the broker is any build of mortard.
+func (h *Host) IsMortard() bool { return h.Nodes != nil }
 
-// isJava reports whether the broker runs in a JVM.
-func (h *Host) isJava() bool { return h.jvm != nil }
+// IsJava reports whether the broker runs in a JVM.
+func (h *Host) IsJava() bool { return h.JVM != nil }
 
-// remoteDialer returns a dialer whose connections have a round trip. All calls must pass the same.
-func (h *Host) remoteDialer(roundTrip time.Duration) (dial load.DialFunc, err error) {
+// RemoteDialer returns a dialer whose connections have a round trip. All calls must pass the same.
+func (h *Host) RemoteDialer(roundTrip time.Duration) (dial load.DialFunc, err error) {
 	if h.line == nil {
 		h.line, err = delayline.Open(roundTrip)
 		if err != nil {
@@ -167,7 +167,7 @@ func (h *Host) remoteDialer(roundTrip time.Duration) (dial load.DialFunc, err er
 
 // certify gives the host a certificate, and returns a PEM file with it and its key.
 func (h *Host) certify() (string, error) {
-	ca, err := testca.Open(h.dir)
+	ca, err := testca.Open(h.Dir)
 	if err != nil {
 		return "", err
 	}
@@ -177,22 +177,22 @@ func (h *Host) certify() (string, error) {
 	}
 	issued := time.Now() // a run may outlast the certificate
 	// Handshakes are not measured, so they are as cheap as possible.
-	h.tls = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost", Time: func() time.Time { return issued },
+	h.TLS = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost", Time: func() time.Time { return issued },
 		CurvePreferences: []tls.CurveID{tls.X25519}, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
 	cert, certErr := os.ReadFile(certFile)
 	key, keyErr := os.ReadFile(keyFile)
 	return keyFile, errors.Join(certErr, keyErr, os.WriteFile(keyFile, append(key, cert...), 0o600))
 }
 
-// stop kills the broker and removes its data.
-func (h *Host) stop() error {
+// Stop kills the broker and removes its data.
+func (h *Host) Stop() error {
 	switch {
-	case h.jvm != nil:
-		h.jvm.Kill()
+	case h.JVM != nil:
+		h.JVM.Kill()
 	case h.process != nil:
 		h.process.stop()
 	default:
-		h.nodes.Kill()
+		h.Nodes.Kill()
 	}
 	return h.cleanUp()
 }
@@ -205,29 +205,29 @@ func (h *Host) cleanUp() (err error) {
 	if h.line != nil {
 		err = errors.Join(err, h.line.Close())
 	}
-	for _, disk := range h.disks {
+	for _, disk := range h.Disks {
 		err = errors.Join(err, disk.Close())
 	}
-	return errors.Join(err, os.RemoveAll(h.dir))
+	return errors.Join(err, os.RemoveAll(h.Dir))
 }
 
-// daemons returns the processes of a mortard, beginning with its first leader.
-func (h *Host) daemons() (list []*harness.Daemon) {
-	for i := range h.nodes {
-		list = append(list, h.nodes[(h.firstLeader+i)%len(h.nodes)].Daemon())
+// Daemons returns the processes of a mortard, beginning with its first leader.
+func (h *Host) Daemons() (list []*harness.Daemon) {
+	for i := range h.Nodes {
+		list = append(list, h.Nodes[(h.firstLeader+i)%len(h.Nodes)].Daemon())
 	}
 	return list
 }
 
-// pids returns the ids of the broker's processes.
-func (h *Host) pids() []int {
-	if h.jvm != nil {
-		return h.jvm.Brokers()
+// PIDs returns the ids of the broker's processes.
+func (h *Host) PIDs() []int {
+	if h.JVM != nil {
+		return h.JVM.Brokers()
 	}
 	if h.process != nil {
 		return []int{h.process.cmd.Process.Pid}
 	}
-	return nodePIDs(h.nodes)
+	return NodePIDs(h.Nodes)
 }
 
 // serverProcess is a broker of one process.

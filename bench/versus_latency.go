@@ -24,7 +24,7 @@ const (
 // latencyLine is the latency of one system in one row, over all its turns.
 type latencyLine struct {
 	benchreport.Point
-	row    *row
+	row    *Row
 	system string
 	turns  int
 	// messages is 0 for saved results that have no histograms.
@@ -36,10 +36,10 @@ type latencyLine struct {
 }
 
 // paused reports whether the machine's pauses can explain the line's p99.
-func (l *latencyLine) paused() bool { return l.pauses.explain(l.At(99)) }
+func (l *latencyLine) paused() bool { return l.pauses.Explain(l.At(99)) }
 
 // noisePercent returns the share of the time that the host withheld, by the measure that saw more of it.
-func (l *latencyLine) noisePercent() float64 { return max(l.pauses.lostPercent(), l.steal.percent()) }
+func (l *latencyLine) noisePercent() float64 { return max(l.pauses.LostPercent(), l.steal.percent()) }
 
 // noisy reports whether the host must have raised the p99, by however little, although no pauses explain it. A host that
 // withholds this much CPU time may also delay the virtual disk.
@@ -48,10 +48,10 @@ func (l *latencyLine) noisy() bool { return l.noisePercent() >= noisyPercent && 
 func (l *latencyLine) remark() string {
 	var remarks []string
 	if l.Overloaded {
-		remarks = append(remarks, overloadedText)
+		remarks = append(remarks, OverloadedText)
 	}
 	if l.paused() {
-		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", pausesText, l.pauses.lostPercent()))
+		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", PausesText, l.pauses.LostPercent()))
 	}
 	if l.noisy() {
 		remarks = append(remarks, fmt.Sprintf("%s %.1f%%", noisyText, l.noisePercent()))
@@ -60,7 +60,7 @@ func (l *latencyLine) remark() string {
 		remarks = append(remarks, coldText)
 	}
 	if l.busyDisk {
-		remarks = append(remarks, busyDiskText)
+		remarks = append(remarks, BusyDiskText)
 	}
 	return strings.Join(remarks, ", ")
 }
@@ -68,9 +68,9 @@ func (l *latencyLine) remark() string {
 func wholeLatency(s *Sample) *Quantiles { return s.Latency }
 
 // pooledLatency returns the distribution of one latency over the turns that have it.
-func pooledLatency(g *group, of func(*Sample) *Quantiles) (l latencyLine) {
+func pooledLatency(g *Group, of func(*Sample) *Quantiles) (l latencyLine) {
 	var turns []*Quantiles
-	for _, s := range g.samples {
+	for _, s := range g.Samples {
 		if q := of(s); q != nil {
 			turns = append(turns, q)
 		}
@@ -78,27 +78,27 @@ func pooledLatency(g *group, of func(*Sample) *Quantiles) (l latencyLine) {
 		l.busyDisk = l.busyDisk || s.BusyDisk
 		l.cold = l.cold || s.Unsteady
 	}
-	l.Latency, l.messages = pool(turns)
-	l.system, l.turns, l.pauses, l.Overloaded = g.system, len(turns), g.pooledPauses(), g.overloaded()
+	l.Latency, l.messages = Pool(turns)
+	l.system, l.turns, l.pauses, l.Overloaded = g.System, len(turns), g.PooledPauses(), g.Overloaded()
 	return l
 }
 
-func latencyLines(list []*group) (lines []latencyLine) {
-	eachResult(list, func(r *row, g *group) {
+func latencyLines(list []*Group) (lines []latencyLine) {
+	eachResult(list, func(r *Row, g *Group) {
 		add := func(until string, of func(*Sample) *Quantiles) {
 			l := pooledLatency(g, of)
-			l.row, l.Load, l.System, l.Until = r, r.title, r.titleOf(g.system), until
-			if r.inRateSeries() {
-				l.Rate = r.job.Rate
+			l.row, l.Load, l.System, l.Until = r, r.Title, r.TitleOf(g.System), until
+			if r.InRateSeries() {
+				l.Rate = r.Job.Rate
 			}
 			if l.turns > 0 {
 				lines = append(lines, l)
 			}
 		}
-		if r.job.Kind == load.Deliver && g.system != floorName {
+		if r.Job.Kind == load.Deliver && g.System != Floor {
 			add(benchreport.Publish, func(s *Sample) *Quantiles { return s.PublishLatency })
 			add(benchreport.Delivery, wholeLatency)
-		} else if r.measuresLatency() {
+		} else if r.MeasuresLatency() {
 			add(benchreport.Publish, wholeLatency)
 		}
 	})
@@ -117,9 +117,9 @@ func latencyTable(lines []latencyLine) benchreport.Table {
 	for i, cells := range t.Rows {
 		cells[len(cells)-1] = lines[i].remark()
 	}
-	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == floorName }) {
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == Floor }) {
 		t.Note += "\nThe floor overwrites one file and has no consumer. " +
-			product + " keeps every message and, at a fixed rate, delivers it."
+			Product + " keeps every message and, at a fixed rate, delivers it."
 	}
 	t.Note += "\n" + remarkNotes(lines)
 	return t
@@ -127,7 +127,7 @@ func latencyTable(lines []latencyLine) benchreport.Table {
 
 // remarkNotes explains the remarks that the lines have, in whole lines of text.
 func remarkNotes(lines []latencyLine) (notes string) {
-	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == tmpfsSystem }) {
+	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == Tmpfs }) {
 		notes += tmpfsNote + "\n"
 	}
 	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.paused() }) {
@@ -158,7 +158,7 @@ type steal struct{ wanted, stolen float64 }
 // add counts a turn, if its CPU time is known.
 func (s *steal) add(c *CPUSplit) {
 	if c != nil {
-		s.wanted += c.sum() - c.Idle
+		s.wanted += c.Sum() - c.Idle
 		s.stolen += c.Stolen
 	}
 }

@@ -28,81 +28,81 @@ const (
 
 // overviewPlan shows what mortard does on this machine, in under five minutes. Every row has at least three turns.
 func overviewPlan(cpus int) plan {
-	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
+	stream, single := []string{Floor, Batch}, []string{Floor, Mortard}
 	p := plan{
-		largeRow:           {5, time.Second, stream},
-		smallRow:           {4, time.Second, stream},
-		keyedLargeRow:      {4, time.Second, stream},
-		clusterRow:         {3, time.Second, []string{batchSystem}},
-		smallClusterRow:    {3, time.Second, []string{batchSystem}},
-		singleRow:          {3, 3 * time.Second / 2, single},
-		deliveryRow(1000):  {3, pooledTurn, single},
-		tmpfsRow:           {3, variantTurn, []string{tmpfsSystem}},
-		preadRow:           {3, variantTurn, []string{preadSystem}},
-		neighborsRow:       {3, neighborTurn, []string{mortardName}},
-		clusterDeliveryRow: {3, pooledTurn, []string{mortardName}},
+		LargeRow:           {5, time.Second, stream},
+		SmallRow:           {4, time.Second, stream},
+		KeyedLargeRow:      {4, time.Second, stream},
+		ClusterRow:         {3, time.Second, []string{Batch}},
+		SmallClusterRow:    {3, time.Second, []string{Batch}},
+		SingleRow:          {3, 3 * time.Second / 2, single},
+		DeliveryRow(1000):  {3, pooledTurn, single},
+		TmpfsRow:           {3, VariantTurn, []string{Tmpfs}},
+		PreadRow:           {3, VariantTurn, []string{Pread}},
+		NeighborsRow:       {3, NeighborTurn, []string{Mortard}},
+		ClusterDeliveryRow: {3, pooledTurn, []string{Mortard}},
 	}
 	for _, rate := range []int{10_000, 100_000, 200_000} {
-		p[deliveryRow(rate)] = turns{3, 3 * time.Second / 2, single}
+		p[DeliveryRow(rate)] = turns{3, 3 * time.Second / 2, single}
 	}
 	for _, rate := range []int{400_000, 800_000, 1_600_000} {
-		p[deliveryRow(rate)] = turns{3, time.Second, single}
+		p[DeliveryRow(rate)] = turns{3, time.Second, single}
 	}
-	if shards := shardSystems(cpus / 2); len(shards) > 1 { // the load generator needs the other half
-		p[shardsRow] = turns{4, time.Second, shards}
+	if shards := UpToShards(cpus / 2); len(shards) > 1 { // the load generator needs the other half
+		p[ShardsRow] = turns{4, time.Second, shards}
 	}
 	return p
 }
 
 // basePlan compares two builds of mortard in about six minutes.
 func basePlan() plan {
-	stream := withBase([]string{batchSystem})
+	stream := WithBase([]string{Batch})
 	return plan{
-		largeRow:          {10, time.Second, withBase([]string{floorName, batchSystem, franzSystem})},
-		keyedLargeRow:     {10, time.Second, withBase([]string{floorName, batchSystem})},
-		smallRow:          {10, time.Second, stream},
-		clusterRow:        {10, time.Second, stream},
-		singleRow:         {12, time.Second / 2, withBase([]string{mortardName})},
-		deliveryRow(1000): {4, latencyTurn, withBase([]string{mortardName})},
-		peakRow:           {5, time.Second, withBase([]string{mortardName})},
+		LargeRow:          {10, time.Second, WithBase([]string{Floor, Batch, Franz})},
+		KeyedLargeRow:     {10, time.Second, WithBase([]string{Floor, Batch})},
+		SmallRow:          {10, time.Second, stream},
+		ClusterRow:        {10, time.Second, stream},
+		SingleRow:         {12, time.Second / 2, WithBase([]string{Mortard})},
+		DeliveryRow(1000): {4, latencyTurn, WithBase([]string{Mortard})},
+		PeakRow:           {5, time.Second, WithBase([]string{Mortard})},
 	}
 }
 
 // peerPlan compares mortard with Kafka in about ten minutes. RocketMQ adds its own time.
 func peerPlan() plan {
-	stream := []string{batchSystem, franzSystem, kafkaSystem, rocketSystem}
-	flushing := []string{floorName, kafkaFlushSystem, rocketFlushSystem}
-	delivery := turns{5, latencyTurn, []string{mortardName, kafkaSystem, rocketSystem}}
+	stream := []string{Batch, Franz, Kafka, RocketMQ}
+	flushing := []string{Floor, KafkaFlush, RocketMQFlush}
+	delivery := turns{5, latencyTurn, []string{Mortard, Kafka, RocketMQ}}
 	return plan{
-		largeRow:            {8, time.Second, slices.Concat(stream, flushing)},
-		smallRow:            {8, time.Second, stream},
-		largeBacklogRow:     {6, time.Second, stream},
-		deliveryRow(1000):   delivery,
-		deliveryRow(20_000): delivery,
+		LargeRow:            {8, time.Second, slices.Concat(stream, flushing)},
+		SmallRow:            {8, time.Second, stream},
+		LargeBacklogRow:     {6, time.Second, stream},
+		DeliveryRow(1000):   delivery,
+		DeliveryRow(20_000): delivery,
 	}
 }
 
 // natsPlan compares work queues in about three minutes.
 func natsPlan() plan {
 	p := plan{}
-	for _, r := range versusRows() {
-		if r.isIn(jobsSet) {
-			p[r.name] = defaultTurns(r)
+	for _, r := range All() {
+		if r.IsIn(JobsSet) {
+			p[r.Name] = defaultTurns(r)
 		}
 	}
 	return p
 }
 
 // defaultTurns apply to a row that no plan has.
-func defaultTurns(r *row) turns {
-	t := turns{5, 2 * time.Second, r.systems}
-	if r.defaultSystems != nil {
-		t.entrants = r.defaultSystems
+func defaultTurns(r *Row) turns {
+	t := turns{5, 2 * time.Second, r.Systems}
+	if r.DefaultSystems != nil {
+		t.entrants = r.DefaultSystems
 	}
-	if r.job.Kind == load.Deliver && !r.isIn(deployedSet) {
+	if r.Job.Kind == load.Deliver && !r.IsIn(DeployedSet) {
 		t.length = latencyTurn
 	}
-	return turns{cmp.Or(r.defaultRounds, t.rounds), cmp.Or(r.turnLength, t.length), t.entrants}
+	return turns{cmp.Or(r.DefaultRounds, t.rounds), cmp.Or(r.TurnLength, t.length), t.entrants}
 }
 
 // add merges another plan into p.
@@ -115,7 +115,7 @@ func (p plan) add(other plan) {
 
 // step is a row with its turns in this run.
 type step struct {
-	*row
+	*Row
 	turns
 	// rising marks a rate that is left out once mortard is saturated.
 	rising bool
@@ -127,53 +127,53 @@ func (c *Config) steps() (steps []step) {
 	if c.Base != "" {
 		p.add(basePlan())
 	}
-	if slices.ContainsFunc(named, isJavaBroker) {
+	if slices.ContainsFunc(named, IsJavaBroker) {
 		p.add(peerPlan())
 	}
-	if slices.Contains(named, natsSystem) {
+	if slices.Contains(named, NATS) {
 		p.add(natsPlan())
 	}
 	overview := len(p) == 0
 	if overview {
 		p = overviewPlan(runtime.NumCPU())
 	}
-	for _, r := range versusRows() {
-		t, planned := p[r.name]
-		selected := slices.Contains(c.Rows, r.name)
+	for _, r := range All() {
+		t, planned := p[r.Name]
+		selected := slices.Contains(c.Rows, r.Name)
 		if len(c.Rows) == 0 {
-			selected = planned || (len(c.Systems) > 0 && !r.extra)
+			selected = planned || (len(c.Systems) > 0 && !r.Extra)
 		}
 		if !planned {
 			t = defaultTurns(r)
 		}
 		if c.shortened {
-			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5
+			t.rounds, t.length = min(t.rounds, LeastPairs), t.length/5
 		}
 		t = turns{cmp.Or(c.Rounds, t.rounds), cmp.Or(c.Duration, t.length), c.entrants(r, t.entrants)}
 		if selected && len(t.entrants) > 0 {
-			steps = append(steps, step{r, t, overview && planned && len(c.Rows) == 0 && r.inRateSeries()})
+			steps = append(steps, step{r, t, overview && planned && len(c.Rows) == 0 && r.InRateSeries()})
 		}
 	}
 	return steps
 }
 
 // entrants returns the systems that run a row: those that were named, or else the defaults that are selected.
-func (c *Config) entrants(r *row, defaults []string) []string {
-	return slices.DeleteFunc(slices.Clone(r.systems), func(name string) bool {
-		if isBase(name) && c.Base == "" && !slices.Contains(c.Required, name) {
+func (c *Config) entrants(r *Row, defaults []string) []string {
+	return slices.DeleteFunc(slices.Clone(r.Systems), func(name string) bool {
+		if IsBase(name) && c.Base == "" && !slices.Contains(c.Required, name) {
 			return true
 		}
 		if len(c.Systems) > 0 {
 			return !slices.Contains(c.Systems, name)
 		}
-		return !slices.Contains(defaults, name) || (isPeer(name) && !slices.Contains(c.Peers, name))
+		return !slices.Contains(defaults, name) || (IsPeer(name) && !slices.Contains(c.Peers, name))
 	})
 }
 
 // selectedSystems returns the systems that run in some row.
 func (c *Config) selectedSystems() []string {
 	steps := c.steps()
-	return slices.DeleteFunc(VersusSystems(), func(name string) bool {
+	return slices.DeleteFunc(SystemNames(), func(name string) bool {
 		return !slices.ContainsFunc(steps, func(st step) bool { return slices.Contains(st.entrants, name) })
 	})
 }
@@ -186,22 +186,22 @@ func (c *Config) SteadyTime() (total time.Duration) {
 		perPartition     = time.Millisecond
 		perJavaPartition = 8 * time.Millisecond
 	)
-	var started []hostKey
+	var started []Key
 	for _, st := range c.steps() {
-		if st.steady == "" {
+		if st.Steady == "" {
 			continue
 		}
 		for _, name := range st.entrants {
 			warmup, each := c.WarmupLimit/6, perPartition
-			if isJavaBroker(name) {
+			if IsJavaBroker(name) {
 				warmup, each = 2*c.WarmupLimit, perJavaPartition
 			}
-			if key := st.hostOf(systemNamed(name)); !slices.Contains(started, key) {
+			if key := st.HostOf(Named(name)); !slices.Contains(started, key) {
 				started = append(started, key)
 				total += warmup
 			}
-			setup := perTurn + each*time.Duration(st.partitions*st.nodes)
-			total += time.Duration(st.rounds) * (setup + steadyLeadIn(st.length) + st.length)
+			setup := perTurn + each*time.Duration(st.Partitions*st.Nodes)
+			total += time.Duration(st.rounds) * (setup + SteadyLeadIn(st.length) + st.length)
 		}
 	}
 	return total

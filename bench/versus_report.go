@@ -10,10 +10,10 @@ import (
 )
 
 // eachResult calls fn with the turns of each system in each row, in the order of the tables.
-func eachResult(list []*group, fn func(*row, *group)) {
-	for _, r := range versusRows() {
-		for _, system := range r.systems {
-			if g := find(list, r.name, system); g != nil {
+func eachResult(list []*Group, fn func(*Row, *Group)) {
+	for _, r := range All() {
+		for _, system := range r.Systems {
+			if g := Find(list, r.Name, system); g != nil {
 				fn(r, g)
 			}
 		}
@@ -21,9 +21,9 @@ func eachResult(list []*group, fn func(*row, *group)) {
 }
 
 // splitRows divides results into those of some rows, and the others.
-func splitRows(list []*group, names []string) (selected, others []*group) {
+func splitRows(list []*Group, names []string) (selected, others []*Group) {
 	for _, g := range list {
-		if slices.Contains(names, g.row) {
+		if slices.Contains(names, g.Row) {
 			selected = append(selected, g)
 		} else {
 			others = append(others, g)
@@ -32,12 +32,12 @@ func splitRows(list []*group, names []string) (selected, others []*group) {
 	return selected, others
 }
 
-// versusReport has the tables and charts for which a run has results.
-func versusReport(list []*group) *benchreport.Report {
+// reportOf has the tables and charts for which a run has results.
+func reportOf(list []*Group) *benchreport.Report {
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
-	tail, others := splitRows(list, RowsIn(tailSet))
-	steady, others := splitRows(others, allSteadyRows())
+	tail, others := splitRows(list, InSet(TailSet))
+	steady, others := splitRows(others, AllSteadyRows())
 	lines, steadyResults := latencyLines(others), steadyLines(steady)
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
@@ -52,7 +52,7 @@ func versusReport(list []*group) *benchreport.Report {
 		Tables: slices.DeleteFunc(tables, func(t benchreport.Table) bool { return len(t.Rows) == 0 })}
 }
 
-func throughputTable(list []*group) benchreport.Table {
+func throughputTable(list []*Group) benchreport.Table {
 	const note = "The floor is a minimal durable server: it checksums, writes and flushes the bytes, and responds.\n" +
 		"Disk use is the rate of writes as a share of the floor's."
 	t := benchreport.Table{Title: "Throughput", Note: note,
@@ -60,31 +60,31 @@ func throughputTable(list []*group) benchreport.Table {
 	if advice := shardAdvice(list); advice != "" {
 		t.Note += "\n" + advice
 	}
-	eachResult(list, func(r *row, g *group) {
-		if !r.measuresThroughput() {
+	eachResult(list, func(r *Row, g *Group) {
+		if !r.MeasuresThroughput() {
 			return
 		}
-		median := func(f func(*Sample) float64) string { return benchreport.Number(g.spread(f).median) }
+		median := func(f func(*Sample) float64) string { return benchreport.Number(g.Spread(f).Median) }
 		use, limit, disk := "-", "-", diskRate(list, r)
-		if disk > 0 && r.job.Kind == load.Publish && !isPeer(g.system) && g.samples[0].CPU != nil {
+		if disk > 0 && r.Job.Kind == load.Publish && !IsPeer(g.System) && g.Samples[0].CPU != nil {
 			u := utilizationOf(r, g, disk)
-			use, limit = fmt.Sprintf("%.0f%%", 100*u.disk), u.limit(g.system == floorName)
+			use, limit = fmt.Sprintf("%.0f%%", 100*u.disk), u.limit(g.System == Floor)
 		}
 		t.Rows = append(t.Rows,
-			[]string{r.title, r.titleOf(g.system), median(msgsPerSec), median(mbPerSec), median(cpuPerGB), use, limit})
+			[]string{r.Title, r.TitleOf(g.System), median(MsgsPerSec), median(MBPerSec), median(CPUPerGB), use, limit})
 	})
 	return t
 }
 
 // shardAdvice recommends the fewest shards that come within a tenth of the best rate. More shards mean more flushes
 // for the same small messages, and their number can never be lowered.
-func shardAdvice(list []*group) string {
+func shardAdvice(list []*Group) string {
 	var counts []string
 	var rates []float64
-	eachResult(list, func(r *row, g *group) {
-		if r.name == shardsRow {
-			counts = append(counts, strings.TrimPrefix(g.system, shardsPrefix))
-			rates = append(rates, g.spread(msgsPerSec).median)
+	eachResult(list, func(r *Row, g *Group) {
+		if r.Name == ShardsRow {
+			counts = append(counts, strings.TrimPrefix(g.System, ShardsPrefix))
+			rates = append(rates, g.Spread(MsgsPerSec).Median)
 		}
 	})
 	if len(rates) < 2 {
@@ -95,12 +95,12 @@ func shardAdvice(list []*group) string {
 }
 
 // otherTable has the rows with figures of their own.
-func otherTable(list []*group) benchreport.Table {
+func otherTable(list []*Group) benchreport.Table {
 	t := benchreport.Table{Title: "Other figures", Columns: []string{"Load", "System", "", "Median"}}
-	eachResult(list, func(r *row, g *group) {
-		for _, f := range r.figures {
+	eachResult(list, func(r *Row, g *Group) {
+		for _, f := range r.Figures {
 			t.Rows = append(t.Rows,
-				[]string{r.title, r.titleOf(g.system), f.name, benchreport.Number(g.spread(f.value).median)})
+				[]string{r.Title, r.TitleOf(g.System), f.Name, benchreport.Number(g.Spread(f.Value).Median)})
 		}
 	})
 	return t

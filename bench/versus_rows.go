@@ -9,74 +9,74 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// row is one load that several systems get in turn.
-type row struct {
-	// title names the row in reports.
-	name, title string
-	// job has messages of 1 KiB by default.
-	job load.Job
-	// trial measures one system once. The default is onNewTopic.
-	trial trialFunc
-	// systems can run the row, and so can their counterparts in the base.
-	systems []string
-	// defaultSystems, if set, are those of systems that run unless others are named.
-	defaultSystems []string
-	// figures replace those that the job's kind implies.
-	figures []figure
-	// partitions is fewPartitions by default, and nodes 1.
-	partitions, nodes int
-	// roundTrip is added between the clients and the broker, and peerRoundTrip between the nodes.
-	roundTrip, peerRoundTrip time.Duration
+// Row is one load that several systems get in turn.
+type Row struct {
+	// Title names the row in reports.
+	Name, Title string
+	// Job has messages of 1 KiB by default.
+	Job load.Job
+	// Trial measures one system once. The default is onNewTopic.
+	Trial TrialFunc
+	// Systems can run the row, and so can their counterparts in the base.
+	Systems []string
+	// DefaultSystems, if set, are those of systems that run unless others are named.
+	DefaultSystems []string
+	// Figures replace those that the job's kind implies.
+	Figures []Figure
+	// Partitions is FewPartitions by default, and Nodes 1.
+	Partitions, Nodes int
+	// roundTrip is added between the clients and the broker, and PeerRoundTrip between the nodes.
+	roundTrip, PeerRoundTrip time.Duration
 	// remote puts a delay line between the clients and the broker.
 	remote bool
-	// defaultRounds and turnLength, if set, apply where no plan has the row.
-	defaultRounds int
-	turnLength    time.Duration
-	// extra rows run only by name or by plan.
-	extra bool
+	// DefaultRounds and TurnLength, if set, apply where no plan has the row.
+	DefaultRounds int
+	TurnLength    time.Duration
+	// Extra rows run only by name or by plan.
+	Extra bool
 	// sets are the names that select this row together with others.
 	sets []string
-	// fault is set in the rows in which one of three nodes has a fault.
-	fault *fault
-	// failover is set in the rows in which applications lose their leader.
-	failover *failover
+	// Fault is set in the rows in which one of three nodes has a fault.
+	Fault *Fault
+	// Failover is set in the rows in which applications lose their leader.
+	Failover *Failover
 	// links is set in the rows that compare links.
-	links linkKind
-	// steady is set in the rows whose names start with steady-.
-	steady steadyKind
+	links LinkKind
+	// Steady is set in the rows whose names start with steady-.
+	Steady SteadyKind
 }
 
 // Rows that other code refers to.
 const (
-	smallRow        = "publish-100b"
-	largeRow        = "publish-1k"
-	keyedLargeRow   = "partitions-32"
-	smallClusterRow = "cluster-100b"
-	clusterRow      = "cluster-1k"
-	shardsRow       = "shards-1k"
-	largeBacklogRow = "backlog-1k"
-	singleRow       = "single-1k"
-	peakRow         = "peak-memory"
+	SmallRow        = "publish-100b"
+	LargeRow        = "publish-1k"
+	KeyedLargeRow   = "partitions-32"
+	SmallClusterRow = "cluster-100b"
+	ClusterRow      = "cluster-1k"
+	ShardsRow       = "shards-1k"
+	LargeBacklogRow = "backlog-1k"
+	SingleRow       = "single-1k"
+	PeakRow         = "peak-memory"
 
-	clusterDeliveryRow = "cluster-delivery-1000"
+	ClusterDeliveryRow = "cluster-delivery-1000"
 )
 
 // The sets of rows.
 const (
-	deployedSet = "deployed"
-	failoverSet = "failover"
-	faultsSet   = "faults"
-	headlineSet = "headline"
-	jobsSet     = "jobs"
-	linksSet    = "links"
-	steadySet   = "steady"
-	tailSet     = "tail"
+	DeployedSet = "deployed"
+	FailoverSet = "failover"
+	FaultsSet   = "faults"
+	HeadlineSet = "headline"
+	JobsSet     = "jobs"
+	LinksSet    = "links"
+	SteadySet   = "steady"
+	TailSet     = "tail"
 )
 
 const (
-	kib = 1 << 10
-	// fewPartitions is the default of a row's topics.
-	fewPartitions = 4
+	KiB = 1 << 10
+	// FewPartitions is the default of a row's topics.
+	FewPartitions = 4
 	// topicName and groupName are used on a broker that serves only one turn.
 	topicName, groupName = "bench", "g"
 )
@@ -87,152 +87,152 @@ const farRoundTrip = 2 * time.Millisecond
 // deliveryRates are those of the delivery rows, in messages per second.
 var deliveryRates = []int{1000, 2000, 10_000, 20_000, 50_000, 100_000, 200_000, 400_000, 800_000, 1_600_000}
 
-// deliveryRow returns the name of the row that delivers at a rate.
-func deliveryRow(rate int) string { return fmt.Sprint("delivery-", rate) }
+// DeliveryRow returns the name of the row that delivers at a rate.
+func DeliveryRow(rate int) string { return fmt.Sprint("delivery-", rate) }
 
-// inRateSeries reports whether this is one of the delivery rows, which differ in nothing but the rate.
-func (r *row) inRateSeries() bool { return r.name == deliveryRow(int(r.job.Rate)) }
+// InRateSeries reports whether this is one of the delivery rows, which differ in nothing but the rate.
+func (r *Row) InRateSeries() bool { return r.Name == DeliveryRow(int(r.Job.Rate)) }
 
-// versusRows returns the rows in the order in which they run. A broker runs from its first row to its last, so those
+// All returns the rows in the order in which they run. A broker runs from its first row to its last, so those
 // with RocketMQ, which frees no disk space, come first.
-func versusRows() []*row {
+func All() []*Row {
 	var (
 		small   = load.Job{Kind: load.Publish, Size: 100}
 		large   = load.Job{Kind: load.Publish}
 		keyed   = load.Job{Kind: load.Publish, Keyed: true}
 		stored  = load.Job{Kind: load.Drain}
-		clients = []string{batchSystem, mortardName, franzSystem, kafkaSystem}
-		peers   = []string{kafkaFlushSystem, rocketSystem, rocketFlushSystem}
-		writers = slices.Concat([]string{floorName}, clients, peers)
-		waiters = slices.Concat([]string{floorName, mortardName, franzSystem, kafkaSystem}, peers)
-		readers = append(slices.Clone(clients), sendfileSystem, rocketSystem)
-		ours    = []string{mortardName}
+		clients = []string{Batch, Mortard, Franz, Kafka}
+		peers   = []string{KafkaFlush, RocketMQ, RocketMQFlush}
+		writers = slices.Concat([]string{Floor}, clients, peers)
+		waiters = slices.Concat([]string{Floor, Mortard, Franz, Kafka}, peers)
+		readers = append(slices.Clone(clients), Sendfile, RocketMQ)
+		ours    = []string{Mortard}
 	)
-	rows := []*row{
-		{name: largeRow, title: "1 KiB", job: large, systems: writers},
-		{name: smallRow, title: "100 B", job: small, systems: writers},
-		{name: keyedLargeRow, title: "1 KiB, 32 partitions", job: keyed, partitions: 32,
-			systems: append([]string{floorName}, clients...)},
-		{name: singleRow, title: "One at a time", job: load.Job{Kind: load.Single}, systems: waiters},
+	rows := []*Row{
+		{Name: LargeRow, Title: "1 KiB", Job: large, Systems: writers},
+		{Name: SmallRow, Title: "100 B", Job: small, Systems: writers},
+		{Name: KeyedLargeRow, Title: "1 KiB, 32 partitions", Job: keyed, Partitions: 32,
+			Systems: append([]string{Floor}, clients...)},
+		{Name: SingleRow, Title: "One at a time", Job: load.Job{Kind: load.Single}, Systems: waiters},
 	}
 	for _, rate := range deliveryRates {
-		rows = append(rows, &row{name: deliveryRow(rate), title: benchreport.Count(float64(rate)) + "/s",
-			job: load.Job{Kind: load.Deliver, Rate: float64(rate)}, systems: waiters, extra: rate != 2000})
+		rows = append(rows, &Row{Name: DeliveryRow(rate), Title: benchreport.Count(float64(rate)) + "/s",
+			Job: load.Job{Kind: load.Deliver, Rate: float64(rate)}, Systems: waiters, Extra: rate != 2000})
 	}
 	rows = append(rows, variantRows()...)
-	rows = append(rows, []*row{
+	rows = append(rows, []*Row{
 		traceRow(),
-		headlineSteadyRow(),
-		{name: "backlog-100b", title: "Backlog, 100 B", job: load.Job{Kind: load.Drain, Size: 100},
-			trial: cachedBacklog, systems: readers},
-		{name: largeBacklogRow, title: "Backlog, 1 KiB", job: stored, trial: cachedBacklog, systems: readers},
-		{name: "backlog-first-read", title: "Backlog, first read", job: stored, trial: firstRead(halfBacklog),
-			systems: []string{batchSystem, franzSystem, kafkaSystem}},
-		{name: "backlog-beyond-memory", title: "Backlog beyond memory", job: stored, trial: firstRead(beyondMemory),
-			systems: []string{batchSystem, kafkaSystem}, extra: true},
-		{name: "publish-100b-keyed", title: "100 B with keys", job: load.Job{Kind: load.Publish, Size: 100, Keyed: true},
-			systems: []string{batchSystem, mortardName, kafkaSystem}},
-		{name: "partitions-256", title: "1 KiB, 256 partitions", job: keyed, partitions: 256,
-			systems: []string{mortardName, kafkaSystem}},
-		{name: "disk-1k", title: "1 KiB, 1 partition", job: large, trial: diskBytes, partitions: 1,
-			systems: []string{batchSystem, mortardName, kafkaSystem},
-			figures: []figure{{"bytes written per byte", value(diskKey), lower}}},
-		{name: "sustained-1k", title: "1 KiB, long run", job: large, trial: sustained,
-			systems: []string{batchSystem, kafkaSystem}},
-		{name: "publish-1k-far", title: "1 KiB, 2 ms away", job: large, roundTrip: farRoundTrip, systems: clients,
-			extra: true},
-		{name: "delivery-2000-far", title: "2,000/s, 2 ms away", job: load.Job{Kind: load.Deliver, Rate: 2000},
-			roundTrip: farRoundTrip, systems: []string{mortardName, kafkaSystem}, extra: true},
+		HeadlineSteadyRow(),
+		{Name: "backlog-100b", Title: "Backlog, 100 B", Job: load.Job{Kind: load.Drain, Size: 100},
+			Trial: cachedBacklog, Systems: readers},
+		{Name: LargeBacklogRow, Title: "Backlog, 1 KiB", Job: stored, Trial: cachedBacklog, Systems: readers},
+		{Name: "backlog-first-read", Title: "Backlog, first read", Job: stored, Trial: firstRead(halfBacklog),
+			Systems: []string{Batch, Franz, Kafka}},
+		{Name: "backlog-beyond-memory", Title: "Backlog beyond memory", Job: stored, Trial: firstRead(beyondMemory),
+			Systems: []string{Batch, Kafka}, Extra: true},
+		{Name: "publish-100b-keyed", Title: "100 B with keys", Job: load.Job{Kind: load.Publish, Size: 100, Keyed: true},
+			Systems: []string{Batch, Mortard, Kafka}},
+		{Name: "partitions-256", Title: "1 KiB, 256 partitions", Job: keyed, Partitions: 256,
+			Systems: []string{Mortard, Kafka}},
+		{Name: "disk-1k", Title: "1 KiB, 1 partition", Job: large, Trial: diskBytes, Partitions: 1,
+			Systems: []string{Batch, Mortard, Kafka},
+			Figures: []Figure{{"bytes written per byte", Value(diskKey), Lower}}},
+		{Name: "sustained-1k", Title: "1 KiB, long run", Job: large, Trial: sustained,
+			Systems: []string{Batch, Kafka}},
+		{Name: "publish-1k-far", Title: "1 KiB, 2 ms away", Job: large, roundTrip: farRoundTrip, Systems: clients,
+			Extra: true},
+		{Name: "delivery-2000-far", Title: "2,000/s, 2 ms away", Job: load.Job{Kind: load.Deliver, Rate: 2000},
+			roundTrip: farRoundTrip, Systems: []string{Mortard, Kafka}, Extra: true},
 		// Kafka flushes the topic, but not its transaction log.
-		{name: "transactions-100", title: "Transactions of 100", job: load.Job{Kind: load.Transact, Count: 100},
-			systems: []string{franzSystem, kafkaFlushSystem, kafkaSystem}},
-		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
-			partitions: 8, systems: shardSystems(maxShards), extra: true},
+		{Name: "transactions-100", Title: "Transactions of 100", Job: load.Job{Kind: load.Transact, Count: 100},
+			Systems: []string{Franz, KafkaFlush, Kafka}},
+		{Name: ShardsRow, Title: "1 KiB, 8 producers", Job: load.Job{Kind: load.Publish, Producers: 8},
+			Partitions: 8, Systems: UpToShards(MaxShards), Extra: true},
 	}...)
 	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), jobRows(), tailRows(1),
 		steadyRows(1))
-	rows = slices.Concat(rows, []*row{
+	rows = slices.Concat(rows, []*Row{
 		readersRow(),
-		{name: "idle-memory", title: "Idle", trial: idleMemory, systems: ours,
-			figures: []figure{{"memory, MB", value(idleRSSKey), lower}}},
-		{name: peakRow, title: "New broker, 1 KiB", trial: peakMemory, systems: ours,
-			figures: []figure{{"peak MB", rss, lower}}},
-		{name: clusterRow, title: "1 KiB, 3 nodes", job: large, nodes: 3,
-			systems: append(slices.Clone(clients), kafkaFlushSystem)},
-		{name: smallClusterRow, title: "100 B, 3 nodes", job: small, nodes: 3, systems: clients, extra: true},
-		{name: clusterDeliveryRow, title: "1,000/s, 3 nodes", job: load.Job{Kind: load.Deliver, Rate: 1000}, nodes: 3,
-			systems: []string{mortardName, franzSystem}},
+		{Name: "idle-memory", Title: "Idle", Trial: idleMemory, Systems: ours,
+			Figures: []Figure{{"memory, MB", Value(idleRSSKey), Lower}}},
+		{Name: PeakRow, Title: "New broker, 1 KiB", Trial: peakMemory, Systems: ours,
+			Figures: []Figure{{"peak MB", RSS, Lower}}},
+		{Name: ClusterRow, Title: "1 KiB, 3 nodes", Job: large, Nodes: 3,
+			Systems: append(slices.Clone(clients), KafkaFlush)},
+		{Name: SmallClusterRow, Title: "100 B, 3 nodes", Job: small, Nodes: 3, Systems: clients, Extra: true},
+		{Name: ClusterDeliveryRow, Title: "1,000/s, 3 nodes", Job: load.Job{Kind: load.Deliver, Rate: 1000}, Nodes: 3,
+			Systems: []string{Mortard, Franz}},
 	})
-	rows = slices.Concat(rows, tailRows(3), steadyRows(3), clusterNeighborRows(), deployedClusterRows(), []*row{
-		{name: "cluster-1k-far", title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
-			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
+	rows = slices.Concat(rows, tailRows(3), steadyRows(3), clusterNeighborRows(), deployedClusterRows(), []*Row{
+		{Name: "cluster-1k-far", Title: "1 KiB, 3 nodes 2 ms apart", Job: large, Nodes: 3, PeerRoundTrip: farRoundTrip,
+			Systems: []string{Batch, Mortard, Franz}, Extra: true},
 		farNeighborRow(),
-	}, linkRows(), []*row{headlineStallRow()}, faultRows(), failoverRows(), []*row{idleClientRow()})
+	}, linkRows(), []*Row{HeadlineStallRow()}, faultRows(), failoverRows(), []*Row{IdleClientRow()})
 	for _, r := range rows {
-		if r.job.Size == 0 {
-			r.job.Size = kib
+		if r.Job.Size == 0 {
+			r.Job.Size = KiB
 		}
-		if r.trial == nil {
-			r.trial = onNewTopic
+		if r.Trial == nil {
+			r.Trial = onNewTopic
 		}
-		r.systems, r.defaultSystems = withBase(r.systems), withBase(r.defaultSystems)
+		r.Systems, r.DefaultSystems = WithBase(r.Systems), WithBase(r.DefaultSystems)
 	}
 	return rows
 }
 
-// checkSupported returns an error that says why this machine cannot run the row.
-func (r *row) checkSupported() error {
+// CheckSupported returns an error that says why this machine cannot run the row.
+func (r *Row) CheckSupported() error {
 	switch {
-	case r.name == tmpfsRow:
+	case r.Name == TmpfsRow:
 		return checkTmpfs()
 	case r.remote:
 		return checkDelayLines()
-	case r.fault != nil && r.fault.kind == diskStall:
-		return checkDiskStalls()
-	case r.failover != nil:
-		return checkNode()
+	case r.Fault != nil && r.Fault.kind == diskStall:
+		return CheckDiskStalls()
+	case r.Failover != nil:
+		return CheckNode()
 	default:
 		return nil
 	}
 }
 
-func rowNames(keep func(*row) bool) (names []string) {
-	for _, r := range versusRows() {
+func rowNames(keep func(*Row) bool) (names []string) {
+	for _, r := range All() {
 		if keep(r) {
-			names = append(names, r.name)
+			names = append(names, r.Name)
 		}
 	}
 	return names
 }
 
-// VersusRows returns the names of all rows.
-func VersusRows() []string { return rowNames(func(*row) bool { return true }) }
+// Names returns the names of all rows.
+func Names() []string { return rowNames(func(*Row) bool { return true }) }
 
-// titleOf names a system in a row. Where the Go client's batch calls also run, its other calls are the special case.
-func (r *row) titleOf(name string) string {
-	if slices.Contains(r.systems, name+"-batch") {
-		return systemNamed(name).title + ", per message"
+// TitleOf names a system in a row. Where the Go client's batch calls also run, its other calls are the special case.
+func (r *Row) TitleOf(name string) string {
+	if slices.Contains(r.Systems, name+"-batch") {
+		return Named(name).Title + ", per message"
 	}
-	return systemNamed(name).title
+	return Named(name).Title
 }
 
-// isIn reports whether the row belongs to a set.
-func (r *row) isIn(set string) bool { return slices.Contains(r.sets, set) }
+// IsIn reports whether the row belongs to a set.
+func (r *Row) IsIn(set string) bool { return slices.Contains(r.sets, set) }
 
-// RowsIn returns the names of the rows of a set, or none if there is no such set.
-func RowsIn(set string) []string { return rowNames(func(r *row) bool { return r.isIn(set) }) }
+// InSet returns the names of the rows of a set, or none if there is no such set.
+func InSet(set string) []string { return rowNames(func(r *Row) bool { return r.IsIn(set) }) }
 
 // SetNames returns the names of all sets, sorted.
 func SetNames() (names []string) {
-	for _, r := range versusRows() {
+	for _, r := range All() {
 		names = append(names, r.sets...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// hostOf identifies the host on which a system runs the row.
-func (r *row) hostOf(s *system) hostKey {
-	return hostKey{broker: s.broker, nodes: max(r.nodes, 1), peerRoundTrip: r.peerRoundTrip, faults: r.fault != nil,
-		links: r.links}
+// HostOf identifies the host on which a system runs the row.
+func (r *Row) HostOf(s *System) Key {
+	return Key{Broker: s.Broker, Nodes: max(r.Nodes, 1), PeerRoundTrip: r.PeerRoundTrip, Faults: r.Fault != nil,
+		Links: r.links}
 }

@@ -11,175 +11,175 @@ import (
 
 // The names of the systems.
 const (
-	// floorName is the minimal durable server of package floor.
-	floorName = "floor"
-	// mortardName is the Go client, a message at a time, and releaseName the same on the base.
-	mortardName = "mortard"
-	releaseName = "release"
+	// Floor is the minimal durable server of package floor.
+	Floor = "floor"
+	// Mortard is the Go client, a message at a time, and Base the same on the base.
+	Mortard = "mortard"
+	Base    = "release"
 
-	batchSystem        = mortardName + "-batch"
-	franzSystem        = mortardName + "-franz"
-	sendfileSystem     = franzSystem + "-sendfile"
-	releaseFranzSystem = releaseName + "-franz"
-	kafkaSystem        = "kafka"
-	kafkaFlushSystem   = kafkaSystem + "-flush"
-	rocketName         = "rocketmq"
-	rocketSystem       = rocketName + "-async"
-	rocketFlushSystem  = rocketName + "-sync"
-	natsSystem         = "nats"
+	Batch         = Mortard + "-batch"
+	Franz         = Mortard + "-franz"
+	Sendfile      = Franz + "-sendfile"
+	BaseFranz     = Base + "-franz"
+	Kafka         = "kafka"
+	KafkaFlush    = Kafka + "-flush"
+	rocketName    = "rocketmq"
+	RocketMQ      = rocketName + "-async"
+	RocketMQFlush = rocketName + "-sync"
+	NATS          = "nats"
 
-	releaseBatchSystem = releaseName + "-batch"
-	tmpfsSystem        = mortardName + "-tmpfs"
-	preadSystem        = mortardName + "-pread"
-	tlsSystem          = mortardName + "-tls"
-	peerTLSSystem      = mortardName + "-peer-tls"
-	leaderSystem       = mortardName + "-leader"
-	leaderBatchSystem  = leaderSystem + "-batch"
-	oneShardSystem     = modelName + "-1"
-	eightShardsSystem  = modelName + "-8"
-	javaSystem         = mortardName + viaJava
-	releaseJavaSystem  = releaseName + viaJava
-	kafkaJavaSystem    = kafkaSystem + viaJava
-	kafkaTLSSystem     = kafkaSystem + "-tls"
+	BaseBatch        = Base + "-batch"
+	Tmpfs            = Mortard + "-tmpfs"
+	Pread            = Mortard + "-pread"
+	TLS              = Mortard + "-tls"
+	PeerTLS          = Mortard + "-peer-tls"
+	Leader           = Mortard + "-leader"
+	LeaderBatch      = Leader + "-batch"
+	ModelOneShard    = modelName + "-1"
+	ModelEightShards = modelName + "-8"
+	Java             = Mortard + viaJava
+	BaseJava         = Base + viaJava
+	KafkaJava        = Kafka + viaJava
+	KafkaTLS         = Kafka + "-tls"
 
-	modelName = mortardName + "-model"
-	// shardsPrefix is followed by a number of shards: a power of two up to maxShards.
-	shardsPrefix = mortardName + "-shards-"
-	maxShards    = 8
-	// releaseShardsPrefix is followed by 1 or 4.
-	releaseShardsPrefix = releaseName + "-shards-"
+	modelName = Mortard + "-model"
+	// ShardsPrefix is followed by a number of shards: a power of two up to MaxShards.
+	ShardsPrefix = Mortard + "-shards-"
+	MaxShards    = 8
+	// BaseShardsPrefix is followed by 1 or 4.
+	BaseShardsPrefix = Base + "-shards-"
 	// viaJava ends the names of the systems that publish through Kafka's Java producer. Their client manages topics.
 	viaJava = "-java"
 )
 
-// system is a broker together with a client. Systems that have the same broker share its processes.
-type system struct {
-	name   string
-	broker *broker
-	// title names it in reports. A comma separates the broker from what is special about it.
-	title   string
-	durable bool
-	client  clientFunc
+// System is a broker together with a client. Systems that have the same broker share its processes.
+type System struct {
+	Name   string
+	Broker *Broker
+	// Title names it in reports. A comma separates the broker from what is special about it.
+	Title   string
+	Durable bool
+	Client  ClientFunc
 }
 
-// clientFunc returns a client of a host. dial, if set, opens its connections.
-type clientFunc func(h *Host, dial load.DialFunc) load.Client
+// ClientFunc returns a client of a host. dial, if set, opens its connections.
+type ClientFunc func(h *Host, dial load.DialFunc) load.Client
 
-// product is the title of this tree's mortard.
-const product = "MortarMQ"
+// Product is the title of this tree's mortard.
+const Product = "MortarMQ"
 
 // The brokers that several systems share.
 var (
-	defaultBroker = mortardWith(mortardName, nil)
-	leaderBroker  = mortardWith(leaderSystem, map[string]any{"follower_offload_bytes": 0})
-	baseBroker    = &broker{name: releaseName, program: baseProgram}
-	kafkaBroker   = &broker{name: kafkaSystem, program: kafkaProgram}
+	defaultBroker = mortardWith(Mortard, nil)
+	leaderBroker  = mortardWith(Leader, map[string]any{"follower_offload_bytes": 0})
+	baseBroker    = &Broker{Name: Base, Program: BaseProgram}
+	kafkaBroker   = &Broker{Name: Kafka, Program: KafkaProgram}
 )
 
-var allSystems = []*system{
-	{floorName, &broker{name: floorName, program: floorProgram}, benchreport.Floor, true, floorClient},
-	{batchSystem, defaultBroker, product, true, goClient(true)},
-	{mortardName, defaultBroker, product, true, goClient(false)},
-	{franzSystem, defaultBroker, product + ", franz-go", true, franzClient(nil)},
-	{javaSystem, defaultBroker, product, true, franzClient(nil)},
-	{sendfileSystem, mortardWith(sendfileSystem, map[string]any{"kafka_sendfile": true}),
-		product + ", sendfile", true, franzClient(nil)},
-	{tmpfsSystem, &broker{name: tmpfsSystem, inMemory: true}, product, false, goClient(false)},
-	{preadSystem, mortardWith(preadSystem, map[string]any{"io_backend": "pread"}), product, true, goClient(false)},
-	{tlsSystem, &broker{name: tlsSystem, tls: true}, product + ", TLS", true, goClient(false)},
-	{peerTLSSystem, mortardWith(peerTLSSystem, map[string]any{"peer_tls": true}),
-		product + ", peer TLS", true, goClient(false)},
-	{leaderBatchSystem, leaderBroker, "Leader only", true, goClient(true)},
-	{leaderSystem, leaderBroker, "Leader only", true, goClient(false)},
-	withShards(shardsPrefix, mortardProgram, 1, product+", 1 shard"),
-	withShards(shardsPrefix, mortardProgram, 2, product+", 2 shards"),
-	withShards(shardsPrefix, mortardProgram, 4, product+", 4 shards"),
-	withShards(shardsPrefix, mortardProgram, 8, product+", 8 shards"),
-	{oneShardSystem, modelWith(oneShardSystem, 1), "Model, 1 shard", false, goClient(false)},
-	{eightShardsSystem, modelWith(eightShardsSystem, 8), "Model, 8 shards", false, goClient(false)},
-	{releaseBatchSystem, baseBroker, "Base", true, goClient(true)},
-	{releaseName, baseBroker, "Base", true, goClient(false)},
-	{releaseFranzSystem, baseBroker, "Base, franz-go", true, franzClient(nil)},
-	{releaseJavaSystem, baseBroker, "Base", true, franzClient(nil)},
-	withShards(releaseShardsPrefix, baseProgram, 1, "Base, 1 shard"),
-	withShards(releaseShardsPrefix, baseProgram, 4, "Base, 4 shards"),
-	{kafkaSystem, kafkaBroker, "Kafka", false, franzClient(nil)},
-	{kafkaFlushSystem, kafkaBroker, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
-	{rocketSystem, &broker{name: rocketSystem, program: rocketProgram}, "RocketMQ", false, rocketClient},
-	{rocketFlushSystem, &broker{name: rocketFlushSystem, program: rocketProgram, flush: true},
+var allSystems = []*System{
+	{Floor, &Broker{Name: Floor, Program: FloorProgram}, benchreport.Floor, true, floorClient},
+	{Batch, defaultBroker, Product, true, goClient(true)},
+	{Mortard, defaultBroker, Product, true, goClient(false)},
+	{Franz, defaultBroker, Product + ", franz-go", true, franzClient(nil)},
+	{Java, defaultBroker, Product, true, franzClient(nil)},
+	{Sendfile, mortardWith(Sendfile, map[string]any{"kafka_sendfile": true}),
+		Product + ", sendfile", true, franzClient(nil)},
+	{Tmpfs, &Broker{Name: Tmpfs, InMemory: true}, Product, false, goClient(false)},
+	{Pread, mortardWith(Pread, map[string]any{"io_backend": "pread"}), Product, true, goClient(false)},
+	{TLS, &Broker{Name: TLS, TLS: true}, Product + ", TLS", true, goClient(false)},
+	{PeerTLS, mortardWith(PeerTLS, map[string]any{"peer_tls": true}),
+		Product + ", peer TLS", true, goClient(false)},
+	{LeaderBatch, leaderBroker, "Leader only", true, goClient(true)},
+	{Leader, leaderBroker, "Leader only", true, goClient(false)},
+	withShards(ShardsPrefix, MortardProgram, 1, Product+", 1 shard"),
+	withShards(ShardsPrefix, MortardProgram, 2, Product+", 2 shards"),
+	withShards(ShardsPrefix, MortardProgram, 4, Product+", 4 shards"),
+	withShards(ShardsPrefix, MortardProgram, 8, Product+", 8 shards"),
+	{ModelOneShard, modelWith(ModelOneShard, 1), "Model, 1 shard", false, goClient(false)},
+	{ModelEightShards, modelWith(ModelEightShards, 8), "Model, 8 shards", false, goClient(false)},
+	{BaseBatch, baseBroker, "Base", true, goClient(true)},
+	{Base, baseBroker, "Base", true, goClient(false)},
+	{BaseFranz, baseBroker, "Base, franz-go", true, franzClient(nil)},
+	{BaseJava, baseBroker, "Base", true, franzClient(nil)},
+	withShards(BaseShardsPrefix, BaseProgram, 1, "Base, 1 shard"),
+	withShards(BaseShardsPrefix, BaseProgram, 4, "Base, 4 shards"),
+	{Kafka, kafkaBroker, "Kafka", false, franzClient(nil)},
+	{KafkaFlush, kafkaBroker, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
+	{RocketMQ, &Broker{Name: RocketMQ, Program: RocketMQProgram}, "RocketMQ", false, rocketClient},
+	{RocketMQFlush, &Broker{Name: RocketMQFlush, Program: RocketMQProgram, Flush: true},
 		"RocketMQ, flushing", true, rocketClient},
-	{kafkaJavaSystem, kafkaBroker, "Kafka", false, franzClient(nil)},
-	{kafkaTLSSystem, kafkaBroker, "Kafka, TLS", false, kafkaTLSClient},
-	{natsSystem, &broker{name: natsSystem, program: natsProgram}, "NATS", true, natsClient},
+	{KafkaJava, kafkaBroker, "Kafka", false, franzClient(nil)},
+	{KafkaTLS, kafkaBroker, "Kafka, TLS", false, kafkaTLSClient},
+	{NATS, &Broker{Name: NATS, Program: NATSProgram}, "NATS", true, natsClient},
 }
 
-func mortardWith(name string, settings map[string]any) *broker {
-	return &broker{name: name, program: mortardProgram, settings: settings}
+func mortardWith(name string, settings map[string]any) *Broker {
+	return &Broker{Name: name, Program: MortardProgram, Settings: settings}
 }
 
 // modelWith has small journals, because the page cache holds 24 of them.
-func modelWith(name string, shards int) *broker {
-	return &broker{name: name, program: modelProgram,
-		settings: map[string]any{"shards": shards, "journal_file_bytes": 8 << 20}}
+func modelWith(name string, shards int) *Broker {
+	return &Broker{Name: name, Program: ModelProgram,
+		Settings: map[string]any{"shards": shards, "journal_file_bytes": 8 << 20}}
 }
 
-func withShards(prefix string, p program, shards int, title string) *system {
+func withShards(prefix string, p Program, shards int, title string) *System {
 	name := fmt.Sprint(prefix, shards)
-	b := &broker{name: name, program: p, settings: map[string]any{"shards": shards}}
-	return &system{name, b, title, true, goClient(true)}
+	b := &Broker{Name: name, Program: p, Settings: map[string]any{"shards": shards}}
+	return &System{name, b, title, true, goClient(true)}
 }
 
-// systemNamed returns a system, whose name must be one of systemNames.
-func systemNamed(name string) *system {
-	return allSystems[slices.IndexFunc(allSystems, func(s *system) bool { return s.name == name })]
+// Named returns a system, whose name must be one of systemNames.
+func Named(name string) *System {
+	return allSystems[slices.IndexFunc(allSystems, func(s *System) bool { return s.Name == name })]
 }
 
-// usesJavaProducer reports whether the system publishes through Kafka's Java producer.
-func (s *system) usesJavaProducer() bool { return strings.HasSuffix(s.name, viaJava) }
+// UsesJavaProducer reports whether the system publishes through Kafka's Java producer.
+func (s *System) UsesJavaProducer() bool { return strings.HasSuffix(s.Name, viaJava) }
 
-// baseSystems maps systems to the same clients on the base.
-var baseSystems = map[string]string{mortardName: releaseName, batchSystem: releaseBatchSystem,
-	franzSystem: releaseFranzSystem, javaSystem: releaseJavaSystem}
+// OnBase maps systems to the same clients on the base.
+var OnBase = map[string]string{Mortard: Base, Batch: BaseBatch,
+	Franz: BaseFranz, Java: BaseJava}
 
-// withBase follows each system with its counterpart in the base, if it has one.
-func withBase(names []string) (all []string) {
+// WithBase follows each system with its counterpart in the base, if it has one.
+func WithBase(names []string) (all []string) {
 	for _, name := range names {
 		all = append(all, name)
-		if base, ok := baseSystems[name]; ok {
+		if base, ok := OnBase[name]; ok {
 			all = append(all, base)
 		}
 	}
 	return all
 }
 
-// shardSystems returns the systems with up to so many shards.
-func shardSystems(most int) (names []string) {
-	for n := 1; n <= min(most, maxShards); n *= 2 {
-		names = append(names, fmt.Sprint(shardsPrefix, n))
+// UpToShards returns the systems with up to so many shards.
+func UpToShards(most int) (names []string) {
+	for n := 1; n <= min(most, MaxShards); n *= 2 {
+		names = append(names, fmt.Sprint(ShardsPrefix, n))
 	}
 	return names
 }
 
-// isJavaBroker reports whether a system's broker is Kafka or RocketMQ.
-func isJavaBroker(name string) bool {
-	return strings.HasPrefix(name, kafkaSystem) || strings.HasPrefix(name, rocketName)
+// IsJavaBroker reports whether a system's broker is Kafka or RocketMQ.
+func IsJavaBroker(name string) bool {
+	return strings.HasPrefix(name, Kafka) || strings.HasPrefix(name, rocketName)
 }
 
-// isPeer reports whether a system's broker is another product.
-func isPeer(name string) bool { return isJavaBroker(name) || name == natsSystem }
+// IsPeer reports whether a system's broker is another product.
+func IsPeer(name string) bool { return IsJavaBroker(name) || name == NATS }
 
-// isBase reports whether a system's broker is the base.
-func isBase(name string) bool { return strings.HasPrefix(name, releaseName) }
+// IsBase reports whether a system's broker is the base.
+func IsBase(name string) bool { return strings.HasPrefix(name, Base) }
 
-// VersusSystems returns the names of all systems.
-func VersusSystems() (names []string) {
+// SystemNames returns the names of all systems.
+func SystemNames() (names []string) {
 	for _, s := range allSystems {
-		names = append(names, s.name)
+		names = append(names, s.Name)
 	}
 	return names
 }
 
-// VersusPeers returns those of VersusSystems that are other brokers.
-func VersusPeers() []string {
-	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isPeer(name) })
+// Peers returns those of SystemNames that are other brokers.
+func Peers() []string {
+	return slices.DeleteFunc(SystemNames(), func(name string) bool { return !IsPeer(name) })
 }

@@ -10,8 +10,8 @@ import (
 
 // longRun returns turns of 20,000 messages in tail-1000. In the first, a tenth of the messages take 100 times as long.
 func longRun(rounds int) (samples []Sample) {
-	for system, usual := range map[string]time.Duration{franzSystem: time.Millisecond,
-		kafkaFlushSystem: 2 * time.Millisecond, kafkaSystem: time.Millisecond / 2} {
+	for system, usual := range map[string]time.Duration{Franz: time.Millisecond,
+		KafkaFlush: 2 * time.Millisecond, Kafka: time.Millisecond / 2} {
 		for round := 1; round <= rounds; round++ {
 			h, responses := load.NewHistogram(), load.NewHistogram()
 			for i := range 20_000 {
@@ -23,9 +23,9 @@ func longRun(rounds int) (samples []Sample) {
 				}
 			}
 			s := Sample{Row: "tail-1000", System: system, Size: 1024, Round: round,
-				PublishLatency: poolableQuantiles(responses),
-				Latency:        poolableQuantiles(h), Pauses: probed(), BusyDisk: system == kafkaSystem && round == 2}
-			if system == kafkaFlushSystem && round == 1 {
+				PublishLatency: PoolableQuantiles(responses),
+				Latency:        PoolableQuantiles(h), Pauses: probed(), BusyDisk: system == Kafka && round == 2}
+			if system == KafkaFlush && round == 1 {
 				s.Pauses = probed(200 * time.Millisecond)
 			}
 			samples = append(samples, s)
@@ -38,7 +38,7 @@ const tailPage = "<!-- begin tail -->\n<!-- end tail -->\n" +
 	"<!-- begin tail-publish -->\n<!-- end tail-publish -->\n<!-- begin kafka -->\nthe short run\n<!-- end kafka -->\n"
 
 func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
-	page := updated(t, "perf.md", tailPage, longRun(tailTurns))
+	page := updated(t, "perf.md", tailPage, longRun(TailTurns))
 	t.Log(page)
 	// The median of the turns' p99s would be 1 ms.
 	wantAll(t, section(page, "tail"), "| MortarMQ, franz-go | 1.00 | 100 | 100 | 100 | 100 |  |",
@@ -49,9 +49,9 @@ func TestUpdatePage_PoolsTheTurnsOfTheLongRun(t *testing.T) {
 }
 
 func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
-	samples := longRun(tailTurns)
+	samples := longRun(TailTurns)
 	for i := range samples {
-		samples[i].Unsteady = samples[i].System == kafkaSystem
+		samples[i].Unsteady = samples[i].System == Kafka
 	}
 	page := updated(t, "perf.md", tailPage, samples)
 	wantAll(t, section(page, "tail"), "| 50.0 | not warm, busy disk |", coldNote)
@@ -59,16 +59,16 @@ func TestUpdatePage_MarksABrokerThatWasNotWarm(t *testing.T) {
 
 func TestUpdatePage_RefusesAShortenedLongRun(t *testing.T) {
 	path := tempPage(t, "perf.md", tailPage)
-	err := UpdatePage(path, &Environment{}, longRun(tailTurns-1))
+	err := UpdatePage(path, &Environment{}, longRun(TailTurns-1))
 	if err == nil || !strings.Contains(err.Error(), "4 turns and 80,000 messages") || readText(t, path) != tailPage {
 		t.Errorf("got %v and the page %q", err, readText(t, path))
 	}
 }
 
 func TestLatencyLines_ResultsWithoutHistogramsKeepTheirMedians(t *testing.T) {
-	samples := delivered(1000, mortardName, 2, 0)
-	samples[0].Latency = delivered(1000, mortardName, 90, 0)[0].Latency
-	if l := latencyLines(groups(samples))[0]; l.At(99) != 2000 || l.Max != 180_000 || l.remark() != "" {
+	samples := delivered(1000, Mortard, 2, 0)
+	samples[0].Latency = delivered(1000, Mortard, 90, 0)[0].Latency
+	if l := latencyLines(Groups(samples))[0]; l.At(99) != 2000 || l.Max != 180_000 || l.remark() != "" {
 		t.Errorf("got %+v", l)
 	}
 }

@@ -43,15 +43,15 @@ func checkRun(t *testing.T, cfg *Config) []Sample {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list := groups(samples)
+	list := Groups(samples)
 	for _, st := range cfg.steps() {
 		for _, system := range st.entrants {
-			first := st.compared()[0].value
-			if st.measuresLatency() {
-				first = pMax // so short a turn may have too few samples for any percentile
+			first := st.Compared()[0].Value
+			if st.MeasuresLatency() {
+				first = PMax // so short a turn may have too few samples for any percentile
 			}
-			if g := find(list, st.name, system); g == nil || g.spread(first).low <= 0 {
-				t.Errorf("%s has no figure in %s", system, st.name)
+			if g := Find(list, st.Name, system); g == nil || g.Spread(first).Low <= 0 {
+				t.Errorf("%s has no figure in %s", system, st.Name)
 			}
 		}
 	}
@@ -63,11 +63,11 @@ func checkRun(t *testing.T, cfg *Config) []Sample {
 
 func TestSoakRun_MeasuresEveryKindOfLoad(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefConfig(t, "publish-100b-keyed", singleRow, deliveryRow(2000), largeBacklogRow, "publish-1k-far", "quiet-topic",
-		"idle-memory", peakRow, "transactions-100")
-	cfg.Systems = []string{floorName, batchSystem, mortardName, franzSystem, sendfileSystem, releaseBatchSystem}
+	cfg := briefConfig(t, "publish-100b-keyed", SingleRow, DeliveryRow(2000), LargeBacklogRow, "publish-1k-far", "quiet-topic",
+		"idle-memory", PeakRow, "transactions-100")
+	cfg.Systems = []string{Floor, Batch, Mortard, Franz, Sendfile, BaseBatch}
 	for _, s := range checkRun(t, cfg) {
-		if want := uint64(cfg.BacklogBytes / 1024); s.Row == largeBacklogRow && s.Messages%want != 0 {
+		if want := uint64(cfg.BacklogBytes / 1024); s.Row == LargeBacklogRow && s.Messages%want != 0 {
 			t.Errorf("%s read %d messages, which is no multiple of the backlog's %d", s.System, s.Messages, want)
 		}
 	}
@@ -77,7 +77,7 @@ func TestSoakRun_MeasuresEveryKindOfLoad(t *testing.T) {
 func children() (n int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range files {
-		if parent, err := procValue(file, "PPid:"); err == nil && parent == int64(os.Getpid()) {
+		if parent, err := ProcValue(file, "PPid:"); err == nil && parent == int64(os.Getpid()) {
 			n++
 		}
 	}
@@ -85,8 +85,8 @@ func children() (n int) {
 }
 
 func TestArena_ReportsABrokerThatDoesNotStartAndMeasuresTheOthers(t *testing.T) {
-	cfg := briefConfig(t, singleRow)
-	cfg.Base, cfg.Systems, cfg.Rounds = "/bin/false", []string{mortardName, releaseName}, 2
+	cfg := briefConfig(t, SingleRow)
+	cfg.Base, cfg.Systems, cfg.Rounds = "/bin/false", []string{Mortard, Base}, 2
 	samples, err := Run(t.Context(), cfg, t.Output())
 	if err == nil || !strings.Contains(err.Error(), "single-1k, release") || len(samples) != 2 {
 		t.Errorf("got %d samples and %v", len(samples), err)
@@ -112,8 +112,8 @@ func wantInText(t *testing.T, text string, parts ...string) {
 }
 
 func TestRun_RecordsTheBusiestThreadOfARealBroker(t *testing.T) {
-	cfg := briefConfig(t, largeRow)
-	cfg.Systems, cfg.WarmupLimit, cfg.Base = []string{mortardName}, 0, ""
+	cfg := briefConfig(t, LargeRow)
+	cfg.Systems, cfg.WarmupLimit, cfg.Base = []string{Mortard}, 0, ""
 	samples, err := Run(t.Context(), cfg, t.Output())
 	if err != nil || len(samples) == 0 {
 		t.Fatalf("%d samples: %v", len(samples), err)
@@ -129,12 +129,12 @@ func TestRun_RecordsTheBusiestThreadOfARealBroker(t *testing.T) {
 
 func TestArena_ReplacesABrokerThatDied(t *testing.T) {
 	cfg := briefConfig(t)
-	cfg.Rows, cfg.Systems, cfg.WarmupLimit = []string{"publish-5000"}, []string{mortardName}, 0
+	cfg.Rows, cfg.Systems, cfg.WarmupLimit = []string{"publish-5000"}, []string{Mortard}, 0
 	a := newTestArena(t, cfg)
 	healthy := cfg.steps()[0]
 	dying := cfg.steps()[0]
-	dying.trial = func(ctx context.Context, e *entrant, _ *Sample) error {
-		if err := syscall.Kill(e.host.pids()[0], syscall.SIGKILL); err != nil {
+	dying.Trial = func(ctx context.Context, e *Entrant, _ *Sample) error {
+		if err := syscall.Kill(e.Server.PIDs()[0], syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 		<-ctx.Done()

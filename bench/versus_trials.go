@@ -26,27 +26,27 @@ const (
 )
 
 // newJob returns the row's job on a new topic.
-func (e *entrant) newJob(ctx context.Context) (load.Job, error) {
-	job := e.row.job
-	job.Topic = load.Topic{Name: e.newName(), Partitions: cmp.Or(e.row.partitions, fewPartitions)}
-	job.LeadIn, job.Duration = e.leadIn, e.loadTime()
-	return job, e.client.Create(ctx, job.Topic)
+func (e *Entrant) newJob(ctx context.Context) (load.Job, error) {
+	job := e.Row.Job
+	job.Topic = load.Topic{Name: e.NewName(), Partitions: cmp.Or(e.Row.Partitions, FewPartitions)}
+	job.LeadIn, job.Duration = e.LeadIn, e.loadTime()
+	return job, e.Client.Create(ctx, job.Topic)
 }
 
-// withJob calls fn with newJob's result, and then deletes the topic.
-func (e *entrant) withJob(ctx context.Context, fn func(load.Job) error) error {
+// WithJob calls fn with newJob's result, and then deletes the topic.
+func (e *Entrant) WithJob(ctx context.Context, fn func(load.Job) error) error {
 	job, err := e.newJob(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(fn(job), e.remove(ctx, job.Topic))
+	return errors.Join(fn(job), e.Remove(ctx, job.Topic))
 }
 
-func (e *entrant) remove(ctx context.Context, t load.Topic) error {
-	if err := e.client.Delete(ctx, t); err != nil {
+func (e *Entrant) Remove(ctx context.Context, t load.Topic) error {
+	if err := e.Client.Delete(ctx, t); err != nil {
 		return fmt.Errorf("delete topic %s: %w", t.Name, err)
 	}
-	if k, ok := e.host.jvm.(*jvmpeer.Kafka); ok {
+	if k, ok := e.Server.JVM.(*jvmpeer.Kafka); ok {
 		return k.AwaitDeleted(ctx, t.Name)
 	}
 	return nil
@@ -54,7 +54,7 @@ func (e *entrant) remove(ctx context.Context, t load.Topic) error {
 
 // measure runs a job, and repeats it with new groups until its timed parts add up to least. The rate in s is that of
 // those parts; CPU time and counters cover everything.
-func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least time.Duration) error {
+func (e *Entrant) measure(ctx context.Context, s *Sample, job load.Job, least time.Duration) error {
 	runtime.GC() // the garbage of the previous client is not this one's cost
 	stop, err := e.profileClient()
 	if err != nil {
@@ -62,11 +62,11 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	}
 	var progress atomic.Uint64
 	var sum load.Result
-	threads := readThreadTimes(e.host.pids())
+	threads := ReadThreadTimes(e.Server.PIDs())
 	err = e.observe(s, progress.Load, func() error {
 		for {
-			job.Group = e.newName()
-			res, err := e.client.Run(ctx, job, &progress)
+			job.Group = e.NewName()
+			res, err := e.Client.Run(ctx, job, &progress)
 			res.Messages, res.Elapsed = sum.Messages+res.Messages, sum.Elapsed+res.Elapsed
 			sum = res
 			if err != nil || sum.Elapsed >= least {
@@ -77,23 +77,23 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	if err := errors.Join(err, stop()); err != nil {
 		return err
 	}
-	s.setResult(sum)
+	s.SetResult(sum)
 	if s.Messages > 0 {
-		busiest := readThreadTimes(e.host.pids()).busiestSince(threads)
+		busiest := ReadThreadTimes(e.Server.PIDs()).BusiestSince(threads)
 		s.ThreadSecondsPerMillion = busiest.Seconds() / float64(s.Messages) * 1e6
 	}
 	return nil
 }
 
-// measureTimedPart is measure without connection setup and lead-in, which would outweigh a short turn. The job's own
+// MeasureTimedPart is measure without connection setup and lead-in, which would outweigh a short turn. The job's own
 // Meter runs around the measurement.
-func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job) error {
-	if s.Round == 1 && (e.host.isJava() || e.java != nil) {
+func (e *Entrant) MeasureTimedPart(ctx context.Context, s *Sample, job load.Job) error {
+	if s.Round == 1 && (e.Server.IsJava() || e.Java != nil) {
 		job.LeadIn += min(2*job.Duration, 5*time.Second) // a JVM may compile again for a new shape of its load
 	}
 	var progress atomic.Uint64
-	var used cpuTime
-	s.Values, job.Group = map[string]float64{}, e.newName()
+	var used CPUTime
+	s.Values, job.Group = map[string]float64{}, e.NewName()
 	around := job.Timed
 	job.Meter = func(timed func() error) error {
 		runtime.GC() // the garbage of the setup
@@ -104,54 +104,54 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 			})
 		})
 	}
-	res, err := e.client.Run(ctx, job, &progress)
+	res, err := e.Client.Run(ctx, job, &progress)
 	if err != nil {
 		return err
 	}
-	s.setResult(res)
-	s.CPUSecondsPerMillion = used.total.Seconds() / float64(res.Messages) * 1e6
-	s.ThreadSecondsPerMillion = used.busiestThread.Seconds() / float64(res.Messages) * 1e6
-	s.Overloaded = s.Overloaded || (e.row.isIn(deployedSet) && job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent)
+	s.SetResult(res)
+	s.CPUSecondsPerMillion = used.Total.Seconds() / float64(res.Messages) * 1e6
+	s.ThreadSecondsPerMillion = used.BusiestThread.Seconds() / float64(res.Messages) * 1e6
+	s.Overloaded = s.Overloaded || (e.Row.IsIn(DeployedSet) && job.Rate > 0 && s.CPU.IdlePercent() < leastIdlePercent)
 	return nil
 }
 
 // meter measures the timed part of a job, and returns the CPU time that the servers used for it.
-func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) (used cpuTime, err error) {
+func (e *Entrant) meter(s *Sample, completed func() uint64, timed func() error) (used CPUTime, err error) {
 	stop, err := e.profileClient()
 	if err != nil {
 		return used, err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
-	pids := e.host.pids()
-	if e.row.job.Kind != load.Publish {
+	pids := e.Server.PIDs()
+	if e.Row.Job.Kind != load.Publish {
 		err = e.observe(s, completed, func() (err error) {
-			used, err = cpuDuring(pids, func() error { return e.meterJava(s, timed) })
+			used, err = CPUDuring(pids, func() error { return e.meterJava(s, timed) })
 			return err
 		})
 		return used, err
 	}
 	// A stream leaves writeback behind. That of the lead-in must not count, and that of the timed part must.
-	if err := e.host.awaitIdle(); err != nil {
+	if err := e.Server.AwaitIdle(); err != nil {
 		return used, err
 	}
-	return cpuDuring(pids, func() error {
-		metered := func() error { return e.host.meterResources(s, func() error { return e.meterJava(s, timed) }) }
-		return errors.Join(e.observe(s, completed, metered), e.host.awaitIdle())
+	return CPUDuring(pids, func() error {
+		metered := func() error { return e.Server.MeterResources(s, func() error { return e.meterJava(s, timed) }) }
+		return errors.Join(e.observe(s, completed, metered), e.Server.AwaitIdle())
 	})
 }
 
-func onNewTopic(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withJob(ctx, func(job load.Job) error {
-		if job.Kind == load.Transact || e.host.runs(rocketProgram) { // these do not tell their timed part
+func onNewTopic(ctx context.Context, e *Entrant, s *Sample) error {
+	return e.WithJob(ctx, func(job load.Job) error {
+		if job.Kind == load.Transact || e.Server.Runs(RocketMQProgram) { // these do not tell their timed part
 			return withPauseProbe(ctx, s, func() error { return e.measure(ctx, s, job, 0) })
 		}
-		return e.measureTimedPart(ctx, s, job)
+		return e.MeasureTimedPart(ctx, s, job)
 	})
 }
 
-func diskBytes(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withJob(ctx, func(job load.Job) error {
-		before, err := e.host.writtenBytes()
+func diskBytes(ctx context.Context, e *Entrant, s *Sample) error {
+	return e.WithJob(ctx, func(job load.Job) error {
+		before, err := e.Server.WrittenBytes()
 		if err != nil {
 			return err
 		}
@@ -159,43 +159,43 @@ func diskBytes(ctx context.Context, e *entrant, s *Sample) error {
 			return err
 		}
 		time.Sleep(writebackDelay)
-		after, err := e.host.writtenBytes()
+		after, err := e.Server.WrittenBytes()
 		s.Values = map[string]float64{diskKey: float64(after-before) / float64(s.Messages) / float64(s.Size)}
 		return err
 	})
 }
 
 // sustained publishes more than the kernel lets the page cache hold unwritten.
-func sustained(ctx context.Context, e *entrant, s *Sample) error {
-	pages, err := procValue("/proc/vmstat", "nr_dirty_threshold")
+func sustained(ctx context.Context, e *Entrant, s *Sample) error {
+	pages, err := ProcValue("/proc/vmstat", "nr_dirty_threshold")
 	if err != nil {
-		return fmt.Errorf("%w: %w", errSkipped, err)
+		return fmt.Errorf("%w: %w", ErrSkipped, err)
 	}
 	bytes := pages * int64(os.Getpagesize()) * 5 / 4
 	if err := e.needSpace(bytes); err != nil {
 		return err
 	}
-	return e.withJob(ctx, func(job load.Job) error {
+	return e.WithJob(ctx, func(job load.Job) error {
 		job.Count, job.Duration = uint64(bytes)/uint64(job.Size), 0
 		return e.measure(ctx, s, job, 0)
 	})
 }
 
-func (e *entrant) needSpace(bytes int64) error {
-	free, err := freeBytes(e.host.dir)
+func (e *Entrant) needSpace(bytes int64) error {
+	free, err := FreeBytes(e.Server.Dir)
 	if need := bytes + bytes/2; err == nil && free < need {
-		return fmt.Errorf("%w: it needs %d MiB free, and there are %d", errSkipped, need>>20, free>>20)
+		return fmt.Errorf("%w: it needs %d MiB free, and there are %d", ErrSkipped, need>>20, free>>20)
 	}
 	return err
 }
 
 // withNodes runs fn on new nodes of the entrant's mortard, and then removes them.
-func (e *entrant) withNodes(ctx context.Context, spec nodeSpec, fn func(harness.Nodes) error) error {
-	spec.program, spec.dir = e.system.broker.program, filepath.Join(e.host.dir, e.row.name)
-	nodes, err := startNodes(ctx, &e.settings.Options, spec)
+func (e *Entrant) withNodes(ctx context.Context, spec NodeSpec, fn func(harness.Nodes) error) error {
+	spec.Program, spec.Dir = e.System.Broker.Program, filepath.Join(e.Server.Dir, e.Row.Name)
+	nodes, err := StartNodes(ctx, &e.Settings.Options, spec)
 	if err == nil {
 		err = errors.Join(fn(nodes), nodes.Crashed())
 		nodes.Kill()
 	}
-	return errors.Join(err, os.RemoveAll(spec.dir))
+	return errors.Join(err, os.RemoveAll(spec.Dir))
 }

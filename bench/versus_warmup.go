@@ -21,15 +21,15 @@ const (
 	compileShare = 0.05
 )
 
-// warmup is the outcome of warming a broker up.
-type warmup struct {
+// Warmup is the outcome of warming a broker up.
+type Warmup struct {
 	took time.Duration
 	// unsteady says that the time ran out while the broker was still getting faster.
 	unsteady bool
 }
 
 // String is the outcome in the log.
-func (w warmup) String() string {
+func (w Warmup) String() string {
 	if w.unsteady {
 		return fmt.Sprintf("not steady after %.0f s", w.took.Seconds())
 	}
@@ -57,7 +57,7 @@ func judge(windows []window) (steady, rested bool) {
 		for _, w := range windows {
 			values = append(values, of(w))
 		}
-		return spreadOf(values).median
+		return SpreadOf(values).Median
 	}
 	speed, rss := func(w window) float64 { return w.speed }, func(w window) float64 { return w.rss }
 	rise := median(last, speed) / median(before, speed)
@@ -67,107 +67,107 @@ func judge(windows []window) (steady, rested bool) {
 
 // warmUp loads the broker until it is steady, unless that has been done. A JVM gets each kind of load, and again with
 // TLS and with each codec. mortard gets publishes, once, which bring its memory and its journal to their full size.
-func (e *entrant) warmUp(ctx context.Context) error {
-	warming, limit := *e, e.settings.WarmupLimit
+func (e *Entrant) warmUp(ctx context.Context) error {
+	warming, limit := *e, e.Settings.WarmupLimit
 	switch {
-	case e.row.job.Kind == "" || e.host.runs(floorProgram): // the row starts brokers of its own, or nothing needs it
+	case e.Row.Job.Kind == "" || e.Server.Runs(FloorProgram): // the row starts brokers of its own, or nothing needs it
 		return nil
-	case e.row.links.isShaped(): // the links set the speed
+	case e.Row.links.IsShaped(): // the links set the speed
 		return nil
-	case e.host.runs(modelProgram): // full speed would only fill the page cache
-		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
-	case e.row.fault != nil: // full speed would fill the small disks
-		warming.row = &row{job: load.Job{Kind: load.Deliver, Size: kib, Rate: highStallRate}, partitions: 1}
-		if !e.host.isJava() {
+	case e.Server.Runs(ModelProgram): // full speed would only fill the page cache
+		warming.Row = &Row{Job: load.Job{Kind: load.Single, Size: KiB, Producers: 8}, Partitions: 8}
+	case e.Row.Fault != nil: // full speed would fill the small disks
+		warming.Row = &Row{Job: load.Job{Kind: load.Deliver, Size: KiB, Rate: highStallRate}, Partitions: 1}
+		if !e.Server.IsJava() {
 			limit /= 6
 		} else {
 			limit /= 2
 		}
-	case e.host.runs(natsProgram):
-		warming.row = &row{job: load.Job{Kind: load.Publish, Size: e.row.job.Size}}
+	case e.Server.Runs(NATSProgram):
+		warming.Row = &Row{Job: load.Job{Kind: load.Publish, Size: e.Row.Job.Size}}
 		limit /= 6
-	case !e.host.isJava():
-		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
-		warming.client, warming.java = systemNamed(batchSystem).client(e.host.Host, nil), nil
+	case !e.Server.IsJava():
+		warming.Row = &Row{Job: load.Job{Kind: load.Publish, Size: KiB}}
+		warming.Client, warming.Java = Named(Batch).Client(e.Server.Host, nil), nil
 		limit /= 6
-	case len(e.host.warm) > 0 && !e.host.runs(kafkaProgram):
+	case len(e.Server.warm) > 0 && !e.Server.Runs(KafkaProgram):
 		limit /= 4
-	case e.row.nodes > 1:
+	case e.Row.Nodes > 1:
 		limit += limit * 3 / 2
-	case e.row.isIn(tailSet):
+	case e.Row.IsIn(TailSet):
 		limit *= 2
 	}
-	if warming.row.steady != "" { // each window creates a topic, so it must have few partitions
-		warming.row = &row{job: e.row.job, nodes: e.row.nodes}
+	if warming.Row.Steady != "" { // each window creates a topic, so it must have few partitions
+		warming.Row = &Row{Job: e.Row.Job, Nodes: e.Row.Nodes}
 	}
-	if e.host.runs(kafkaProgram) {
+	if e.Server.Runs(KafkaProgram) {
 		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
 		requests := *e
-		requests.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: fewPartitions}, nodes: e.row.nodes}
-		requests.system, requests.java = systemNamed(kafkaSystem), nil
-		requests.client = requests.system.client(e.host.Host, nil)
-		if err := requests.warmOnce(ctx, e.host.warm, limit); err != nil {
+		requests.Row = &Row{Job: load.Job{Kind: load.Single, Size: KiB, Producers: FewPartitions}, Nodes: e.Row.Nodes}
+		requests.System, requests.Java = Named(Kafka), nil
+		requests.Client = requests.System.Client(e.Server.Host, nil)
+		if err := requests.warmOnce(ctx, e.Server.warm, limit); err != nil {
 			return err
 		}
 	}
-	err := warming.warmOnce(ctx, e.host.warm, limit)
-	e.warmup = warming.warmup
-	if err != nil || e.java == nil || e.host.isJava() {
+	err := warming.warmOnce(ctx, e.Server.warm, limit)
+	e.Warmup = warming.Warmup
+	if err != nil || e.Java == nil || e.Server.IsJava() {
 		return err
 	}
 	client := *e
-	return client.warmOnce(ctx, e.java.warm, e.settings.WarmupLimit)
+	return client.warmOnce(ctx, e.Java.warm, e.Settings.WarmupLimit)
 }
 
 // warmOnce runs windows of the entrant's row until they are steady, unless done has that kind of load.
-func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit time.Duration) error {
-	kind, trial := cmp.Or(e.row.job.Compression, string(e.row.job.Kind)), onNewTopic
-	if e.system.name == kafkaTLSSystem {
+func (e *Entrant) warmOnce(ctx context.Context, done map[string]Warmup, limit time.Duration) error {
+	kind, trial := cmp.Or(e.Row.Job.Compression, string(e.Row.Job.Kind)), onNewTopic
+	if e.System.Name == KafkaTLS {
 		kind += " with TLS"
 	}
 	if w, ok := done[kind]; ok {
-		e.warmup = w
+		e.Warmup = w
 		return nil
 	}
 	// The windows are short.
-	e.length, e.leadIn = min(e.length, 2*time.Second), 0
-	e.settings.BacklogBytes /= 4
-	if !e.host.isJava() && e.java == nil { // nothing is compiled
-		e.length = min(e.length, time.Second) / 2
+	e.Length, e.LeadIn = min(e.Length, 2*time.Second), 0
+	e.Settings.BacklogBytes /= 4
+	if !e.Server.IsJava() && e.Java == nil { // nothing is compiled
+		e.Length = min(e.Length, time.Second) / 2
 	}
-	if e.row.job.Kind == load.Drain {
+	if e.Row.Job.Kind == load.Drain {
 		trial = cachedBacklog
 	}
 	var windows []window
-	e.warmup = warmup{unsteady: true}
+	e.Warmup = Warmup{unsteady: true}
 	// A short limit stretches, so that there are enough windows to judge.
-	for began := time.Now(); e.warmup.took < limit || (len(windows) < 2*steadyWindows && e.warmup.took < 2*limit); {
+	for began := time.Now(); e.Warmup.took < limit || (len(windows) < 2*steadyWindows && e.Warmup.took < 2*limit); {
 		w, err := e.window(ctx, trial)
 		if err != nil {
 			return err
 		}
 		windows = append(windows, w)
 		steady, rested := judge(windows)
-		e.warmup = (warmup{time.Since(began), !steady})
+		e.Warmup = (Warmup{time.Since(began), !steady})
 		if rested {
 			break
 		}
 	}
-	done[kind] = e.warmup
+	done[kind] = e.Warmup
 	if e.kept != nil {
-		return e.remove(ctx, e.kept.Topic)
+		return e.Remove(ctx, e.kept.Topic)
 	}
 	return nil
 }
 
-func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
-	s, began, compiled := Sample{Size: e.row.job.Size}, time.Now(), e.compileTime()
+func (e *Entrant) window(ctx context.Context, trial TrialFunc) (window, error) {
+	s, began, compiled := Sample{Size: e.Row.Job.Size}, time.Now(), e.compileTime()
 	if err := trial(ctx, e, &s); err != nil {
 		return window{}, err
 	}
-	u, err := e.host.usage()
+	u, err := e.Server.Usage()
 	w := window{speed: s.MsgsPerSec, compiling: float64(e.compileTime()-compiled) / float64(time.Since(began))}
-	if !e.host.isJava() { // a JVM's heap is fixed, and the files that it maps count as its memory
+	if !e.Server.IsJava() { // a JVM's heap is fixed, and the files that it maps count as its memory
 		w.rss = float64(u.RSS)
 	}
 	if s.Latency != nil {
@@ -177,9 +177,9 @@ func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
 }
 
 // compileTime returns the CPU time of the just-in-time compilers of the broker and the client.
-func (e *entrant) compileTime() time.Duration {
-	if e.java == nil {
-		return e.host.compileTime()
+func (e *Entrant) compileTime() time.Duration {
+	if e.Java == nil {
+		return e.Server.CompileTime()
 	}
-	return e.host.compileTime() + e.java.CompileTime()
+	return e.Server.CompileTime() + e.Java.CompileTime()
 }

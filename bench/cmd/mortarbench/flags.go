@@ -58,7 +58,7 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: "+
 		strings.Join(rowSets(), ", ")+", or names from --list, in which * matches any text")
 	fs.StringVar(&chosen.systems, "systems", "", "systems to run, separated by commas: all, or some of "+
-		strings.Join(bench.VersusSystems(), ","))
+		strings.Join(bench.SystemNames(), ","))
 	fs.DurationVar(&cfg.WarmupLimit, "warmup-limit", cfg.WarmupLimit,
 		"longest warm-up of a broker for one kind of load; a sixth bounds the wait for a quiet disk")
 	fs.Int64Var(&cfg.BacklogBytes, "backlog-bytes", cfg.BacklogBytes, "payload of a backlog")

@@ -25,8 +25,8 @@ func (s *selection) apply(cfg *bench.Config) (err error) {
 	switch s.systems {
 	case "":
 	case "all":
-		cfg.Systems = slices.DeleteFunc(bench.VersusSystems(), func(name string) bool {
-			return s.peers != "" && slices.Contains(bench.VersusPeers(), name) && !slices.Contains(cfg.Peers, name)
+		cfg.Systems = slices.DeleteFunc(bench.SystemNames(), func(name string) bool {
+			return s.peers != "" && slices.Contains(bench.Peers(), name) && !slices.Contains(cfg.Peers, name)
 		})
 	default:
 		cfg.Systems = strings.Split(s.systems, ",")
@@ -47,7 +47,7 @@ func chooseRows(text string) (names []string) {
 		if name == "all" {
 			name = "*"
 		}
-		if set := bench.RowsIn(name); len(set) > 0 {
+		if set := bench.InSet(name); len(set) > 0 {
 			names = append(names, set...)
 		} else {
 			names = append(names, matchRows(name)...)
@@ -58,7 +58,7 @@ func chooseRows(text string) (names []string) {
 
 // checkRows returns an error for the first name that is not a row, with the name that is closest to it.
 func checkRows(names []string) error {
-	known, sets := bench.VersusRows(), rowSets()
+	known, sets := bench.Names(), rowSets()
 	for _, name := range names {
 		if slices.Contains(known, name) {
 			continue
@@ -74,7 +74,7 @@ func checkRows(names []string) error {
 
 // matchRows returns the rows that match a pattern. If there are none, it returns the pattern, for validation to report.
 func matchRows(pattern string) []string {
-	names := slices.DeleteFunc(bench.VersusRows(), func(name string) bool {
+	names := slices.DeleteFunc(bench.Names(), func(name string) bool {
 		matched, err := path.Match(pattern, name)
 		return err != nil || !matched
 	})
@@ -86,7 +86,7 @@ func matchRows(pattern string) []string {
 
 // choosePeers finds peers by name or by the system's name, which is the name's beginning.
 func choosePeers(text string) (chosen []string, err error) {
-	all := bench.VersusPeers()
+	all := bench.Peers()
 	switch text {
 	case "", "none":
 		return nil, nil
@@ -108,5 +108,5 @@ func choosePeers(text string) (chosen []string, err error) {
 }
 
 func peerChoices() string {
-	return "kafka, rocketmq, nats, all, none, or some of " + strings.Join(bench.VersusPeers(), ", ")
+	return "kafka, rocketmq, nats, all, none, or some of " + strings.Join(bench.Peers(), ", ")
 }
