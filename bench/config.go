@@ -6,12 +6,17 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/bench/host"
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 // Config says what to measure. Start from DefaultConfig. Rows, Systems, Rounds, Duration and LeadIn may be left empty:
 // each kind of comparison has its own defaults for them.
 type Config struct {
-	Settings
+	rows.Settings
 	// Dir gets the data directories, so it decides which device is measured.
 	Dir string
 	// InMemory says that Dir is meant to be on a file system in memory, so that no warning is due.
@@ -28,7 +33,7 @@ type Config struct {
 	// Profile adds a turn in which mortard's profiles are taken.
 	Profile bool
 	// Checkpoint, if set, gets all samples so far after each row.
-	Checkpoint func([]Sample)
+	Checkpoint func([]results.Sample)
 
 	// shortened gives each row fewer and shorter turns.
 	shortened bool
@@ -39,8 +44,8 @@ type Config struct {
 // DefaultConfig returns the overview of mortard, without its binary.
 func DefaultConfig() Config {
 	return Config{
-		Settings: Settings{
-			Options:      Options{MortardSettings: map[string]any{}, FloorBytes: 64 << 20},
+		Settings: rows.Settings{
+			Options:      host.Options{MortardSettings: map[string]any{}, FloorBytes: 64 << 20},
 			WarmupLimit:  time.Minute,
 			BacklogBytes: 768 << 20,
 		},
@@ -68,9 +73,9 @@ func (c *Config) Validate() error {
 		}
 	}
 	check(c.Mortard != "", "no mortard binary given")
-	among("row", c.Rows, Names())
-	among("system", c.Systems, SystemNames())
-	among("peer", c.Peers, Peers())
+	among("row", c.Rows, rows.Names())
+	among("system", c.Systems, systems.Names())
+	among("peer", c.Peers, systems.Peers())
 	check(c.Rounds >= 0, "rounds is %d: use 1 or more", c.Rounds)
 	check(c.Duration >= 0, "duration is %v: use more than 0", c.Duration)
 	check(c.LeadIn >= 0, "warmup is %v: use more than 0", c.LeadIn)
@@ -83,7 +88,7 @@ func (c *Config) Validate() error {
 
 // install installs a system's broker if it is a peer, and returns its version.
 func (c *Config) install(name string) (version string, err error) {
-	return Install(name, &c.Options, c.Dir)
+	return systems.Install(name, &c.Options, c.Dir)
 }
 
 // checkRequired reports every required system that cannot run.

@@ -4,12 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 func briefFailover(t *testing.T, names ...string) *Config {
 	t.Helper()
-	if err := CheckNode(); err != nil {
+	if err := rows.CheckNode(); err != nil {
 		t.Skip(err)
 	}
 	cfg := briefFaults(t, names...)
@@ -18,14 +19,14 @@ func briefFailover(t *testing.T, names ...string) *Config {
 }
 
 func TestFailover_EveryPathWaitsForTheElection(t *testing.T) {
-	cfg, before := briefFailover(t, "fault-killed-lease-1000", IdleClientsRow), children()
+	cfg, before := briefFailover(t, "fault-killed-lease-1000", rows.IdleClientsRow), children()
 	for _, s := range checkRun(t, cfg) {
 		for key, figure := range s.Values {
 			if strings.HasSuffix(key, "_ms") && figure < 500 {
 				t.Errorf("%s: %s is %v, which is less than half of the lease", s.Row, key, figure)
 			}
 		}
-		if s.Values[ElectionsKey] < 1 {
+		if s.Values[rows.ElectionsKey] < 1 {
 			t.Errorf("%s: got %v", s.Row, s.Values)
 		}
 	}
@@ -36,5 +37,5 @@ func TestFailover_EveryPathWaitsForTheElection(t *testing.T) {
 
 func TestSoakFailover_MeasuresEveryRow(t *testing.T) {
 	testsize.Soak(t)
-	checkRun(t, briefFailover(t, InSet(FailoverSet)...))
+	checkRun(t, briefFailover(t, rows.InSet(rows.FailoverSet)...))
 }

@@ -8,6 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench/host"
+	"github.com/mortarmq/mortarmq/bench/machine"
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
@@ -36,9 +40,9 @@ func TestFaults_AKilledLeaderIsReplacedAndEachMessageCountsOnce(t *testing.T) {
 }
 
 func TestFaults_AnInterruptedFaultLeavesNothingBehind(t *testing.T) {
-	for name, isActive := range map[string]func(h *Server, node int) bool{
-		"fault-leader-pause": func(h *Server, node int) bool { return IsPaused(h.Cluster().Brokers()[node]) },
-		"fault-leader-device": func(h *Server, node int) bool {
+	for name, isActive := range map[string]func(h *rows.Server, node int) bool{
+		"fault-leader-pause": func(h *rows.Server, node int) bool { return machine.IsPaused(h.Cluster().Brokers()[node]) },
+		"fault-leader-device": func(h *rows.Server, node int) bool {
 			return h.Nodes[node].Probe(func(ok bool, _ string) bool { return !ok }) == nil
 		},
 	} {
@@ -52,7 +56,7 @@ func TestFaults_AnInterruptedFaultLeavesNothingBehind(t *testing.T) {
 			defer interrupt()
 			st.Fault.Length = time.Minute
 			trial := st.Trial
-			st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+			st.Trial = func(ctx context.Context, e *rows.Entrant, s *results.Sample) error {
 				ended := make(chan error, 1)
 				go func() { ended <- trial(ctx, e, s) }()
 				await.True(t, "a node has the fault", func() bool {
@@ -74,18 +78,18 @@ func TestFaults_AnInterruptedFaultLeavesNothingBehind(t *testing.T) {
 
 func TestSoakFaults_MeasuresEveryRow(t *testing.T) {
 	testsize.Soak(t)
-	if err := CheckDiskStalls(); err != nil {
+	if err := host.CheckDiskStalls(); err != nil {
 		t.Skip(err)
 	}
-	isFailover := func(name string) bool { return slices.Contains(InSet(FailoverSet), name) }
-	cfg := briefFaults(t, slices.DeleteFunc(InSet(FaultsSet), isFailover)...)
+	isFailover := func(name string) bool { return slices.Contains(rows.InSet(rows.FailoverSet), name) }
+	cfg := briefFaults(t, slices.DeleteFunc(rows.InSet(rows.FaultsSet), isFailover)...)
 	cfg.Duration, cfg.DiskMiB = time.Second, 0
 	checkRun(t, cfg)
 }
 
 func TestFaults_UnsupportedRowsAreNamedAndLeftOut(t *testing.T) {
-	defer func(check func() error) { CheckDiskStalls = check }(CheckDiskStalls)
-	CheckDiskStalls = func() error { return errors.New("needs root") }
+	defer func(check func() error) { host.CheckDiskStalls = check }(host.CheckDiskStalls)
+	host.CheckDiskStalls = func() error { return errors.New("needs root") }
 	cfg := briefFaults(t, "fault-leader-device", "fault-leader-kill")
 	if got := ReadEnvironment(cfg).Skipped; !slices.Equal(got, []string{"fault-leader-device: needs root"}) {
 		t.Errorf("left out: %q", got)

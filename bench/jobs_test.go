@@ -3,10 +3,13 @@ package bench
 import (
 	"os"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 func checkJobs(t *testing.T, system string) {
-	cfg := briefConfig(t, InSet(JobsSet)...)
+	cfg := briefConfig(t, rows.InSet(rows.JobsSet)...)
 	cfg.Systems, cfg.Required, cfg.WarmupLimit = []string{system}, []string{system}, 0
 	samples := checkRun(t, cfg)
 	if len(samples) != 3 {
@@ -19,11 +22,11 @@ func checkJobs(t *testing.T, system string) {
 	}
 }
 
-func TestJobs_HaveRatesAndATimeToStart(t *testing.T) { checkJobs(t, Mortard) }
+func TestJobs_HaveRatesAndATimeToStart(t *testing.T) { checkJobs(t, systems.Mortard) }
 
 func TestJobs_RealNATS(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("builds and starts NATS; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	checkJobs(t, NATS)
+	checkJobs(t, systems.NATS)
 }

@@ -5,6 +5,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
@@ -17,17 +21,17 @@ func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
 		{"default", func(*Config) {}, "floor mortard-batch", 150},
 		{"base", func(c *Config) { c.Base = "old" },
 			"floor mortard-batch release-batch mortard-franz release-franz", 260},
-		{"Kafka", func(c *Config) { c.Peers = []string{Kafka, KafkaFlush} },
+		{"Kafka", func(c *Config) { c.Peers = []string{systems.Kafka, systems.KafkaFlush} },
 			"floor mortard-batch mortard-franz kafka kafka-flush", 330},
 		{"quick", (*Config).Quick, "floor mortard-batch", 30},
-		{"by name", func(c *Config) { c.Rows, c.Systems = []string{LargeRow}, []string{Mortard} },
+		{"by name", func(c *Config) { c.Rows, c.Systems = []string{rows.LargeRow}, []string{systems.Mortard} },
 			"mortard", 6},
 	} {
 		cfg := DefaultConfig()
 		tt.set(&cfg)
 		steps, seconds := cfg.steps(), 0.0
 		for _, st := range steps {
-			if st.Name != ShardsRow { // it depends on the machine
+			if st.Name != rows.ShardsRow { // it depends on the machine
 				seconds += st.length.Seconds() * float64(st.rounds*len(st.entrants))
 			}
 		}
@@ -35,14 +39,14 @@ func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
 			t.Errorf("%s: publish-1k has %s, and all turns take %.0f s", tt.name, got, seconds)
 		}
 	}
-	if few, many := overviewPlan(2)[ShardsRow], overviewPlan(8)[ShardsRow]; few.rounds > 0 || len(many.entrants) != 3 {
+	if few, many := overviewPlan(2)[rows.ShardsRow], overviewPlan(8)[rows.ShardsRow]; few.rounds > 0 || len(many.entrants) != 3 {
 		t.Errorf("two CPUs try %v, and eight %v", few.entrants, many.entrants)
 	}
 }
 
 func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Rows, cfg.Peers = InSet(TailSet), Peers()
+	cfg.Rows, cfg.Peers = rows.InSet(rows.TailSet), systems.Peers()
 	var total time.Duration
 	nodes := map[int]bool{}
 	for _, st := range cfg.steps() {
@@ -61,7 +65,7 @@ func TestSteps_LongRunHasEnoughTurnsAndMessages(t *testing.T) {
 
 func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
 	for name, turns := range overviewPlan(8) {
-		if turns.rounds < LeastPairs {
+		if turns.rounds < rows.LeastPairs {
 			t.Errorf("%s has %d turns", name, turns.rounds)
 		}
 	}
@@ -69,7 +73,7 @@ func TestOverviewPlan_HasNoFigureFromOneTurn(t *testing.T) {
 
 func TestSteps_AlwaysHaveNeighborsAndClusterLatencyByDefault(t *testing.T) {
 	cfg := DefaultConfig()
-	for _, name := range []string{NeighborsRow, ClusterDeliveryRow} {
+	for _, name := range []string{rows.NeighborsRow, rows.ClusterDeliveryRow} {
 		if !slices.ContainsFunc(cfg.steps(), func(st step) bool { return st.Name == name && !st.rising }) {
 			t.Errorf("%s is missing, or is left out after a rate that saturates the broker", name)
 		}
@@ -87,7 +91,7 @@ func TestSteps_SteadyRowsFitTheirTime(t *testing.T) {
 		}
 		return turns
 	}
-	cfg.Rows = InSet(SteadySet)
+	cfg.Rows = rows.InSet(rows.SteadySet)
 	want := []string{"steady-4: mortard mortard-franz", "steady-1000: mortard mortard-franz",
 		"steady-10000: mortard mortard-franz", "steady-deletion: mortard",
 		"steady-cluster-4: mortard", "steady-cluster-1000: mortard", "steady-cluster-10000: mortard"}
@@ -95,23 +99,23 @@ func TestSteps_SteadyRowsFitTheirTime(t *testing.T) {
 		took > 25*time.Minute {
 		t.Errorf("got %q in %v", got, took)
 	}
-	cfg.Base, cfg.Peers = "old", []string{Kafka, KafkaFlush}
+	cfg.Base, cfg.Peers = "old", []string{systems.Kafka, systems.KafkaFlush}
 	wantInText(t, strings.Join(planned(), "\n"), "steady-deletion: mortard release\n",
 		"steady-10000: mortard release mortard-franz release-franz kafka-flush kafka\n")
-	cfg.Systems = []string{Franz}
+	cfg.Systems = []string{systems.Franz}
 	wantInText(t, strings.Join(planned(), "\n"), "steady-cluster-10000: mortard-franz")
 }
 
 func TestWriteSummary_FitsATerminal(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Base, cfg.Peers = "old", Peers()
-	var samples []Sample
+	cfg.Base, cfg.Peers = "old", systems.Peers()
+	var samples []results.Sample
 	for _, st := range cfg.steps() {
 		for i, system := range st.entrants {
 			for round, rate := range []float64{3e6, 30e3 * float64(i+1), 3e6} {
-				samples = append(samples, Sample{Row: st.Name, System: system, Size: 1024, Round: round + 1,
-					MsgsPerSec: rate, MBPerSec: 3000, Seconds: 1, CPU: &CPUSplit{Idle: 1}, CPUSecondsPerMillion: 1,
-					PeakRSSBytes: 1e9, Latency: &Quantiles{Curve: [][2]float64{{50, 500}, {99, 100e3}}, Max: 200e3}})
+				samples = append(samples, results.Sample{Row: st.Name, System: system, Size: 1024, Round: round + 1,
+					MsgsPerSec: rate, MBPerSec: 3000, Seconds: 1, CPU: &results.CPUSplit{Idle: 1}, CPUSecondsPerMillion: 1,
+					PeakRSSBytes: 1e9, Latency: &results.Quantiles{Curve: [][2]float64{{50, 500}, {99, 100e3}}, Max: 200e3}})
 			}
 		}
 	}
@@ -127,14 +131,14 @@ func TestWriteSummary_FitsATerminal(t *testing.T) {
 func TestSteps_JobsRunOnlyByNameOrBesideNATS(t *testing.T) {
 	for want, set := range map[string]func(*Config){
 		"":                                       func(*Config) {},
-		"mortard mortard mortard":                func(c *Config) { c.Rows = InSet(JobsSet) },
-		"mortard nats mortard nats mortard nats": func(c *Config) { c.Peers = []string{NATS} },
+		"mortard mortard mortard":                func(c *Config) { c.Rows = rows.InSet(rows.JobsSet) },
+		"mortard nats mortard nats mortard nats": func(c *Config) { c.Peers = []string{systems.NATS} },
 	} {
 		cfg := DefaultConfig()
 		set(&cfg)
 		var got []string
 		for _, st := range cfg.steps() {
-			if st.IsIn(JobsSet) {
+			if st.IsIn(rows.JobsSet) {
 				got = append(got, st.entrants...)
 			}
 		}

@@ -8,17 +8,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/bench/load"
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 func TestArena_RealJavaBrokers(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("starts Kafka and RocketMQ; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	cfg := briefConfig(t, SmallRow, SingleRow, DeliveryRow(2000), LargeBacklogRow, ClusterRow, "transactions-100",
+	cfg := briefConfig(t, rows.SmallRow, rows.SingleRow, rows.DeliveryRow(2000), rows.LargeBacklogRow, rows.ClusterRow, "transactions-100",
 		"publish-5000", "publishers-1000", "groups-50", "partitions-1000",
 		"beside-100mb", "java-lz4", "java-zstd", "java-lz4-20000")
-	cfg.Systems = slices.DeleteFunc(Peers(), func(name string) bool { return !IsJavaBroker(name) })
+	cfg.Systems = slices.DeleteFunc(systems.Peers(), func(name string) bool { return !systems.IsJavaBroker(name) })
 	cfg.Required = cfg.Systems
 	checkRun(t, cfg)
 }
@@ -28,13 +31,13 @@ func TestArena_RealSlowdownIsFound(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("needs an idle machine; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	cfg := briefConfig(t, LargeRow)
+	cfg := briefConfig(t, rows.LargeRow)
 	cfg.MortardSettings, cfg.WarmupLimit = nil, time.Minute
-	cfg.Systems, cfg.Rounds, cfg.Duration = WithBase([]string{Batch}), 24, time.Second
+	cfg.Systems, cfg.Rounds, cfg.Duration = systems.WithBase([]string{systems.Batch}), 24, time.Second
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+	st.Trial = func(ctx context.Context, e *rows.Entrant, s *results.Sample) error {
 		return e.WithJob(ctx, func(job load.Job) error {
-			if IsBase(e.System.Name) {
+			if systems.IsBase(e.System.Name) {
 				defer stall(e.Server.PIDs()[0], job.LeadIn+job.Duration/2, job.Duration/10)()
 			}
 			return e.MeasureTimedPart(ctx, s, job)

@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/bench/load"
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 // stallingClient stops a broker for a while, once the timed part of a job has completed a message.
@@ -39,11 +42,11 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 		t.Skip("the kernel has no scheduler statistics:", err)
 	}
 	const length = 1500 * time.Millisecond
-	cfg := briefConfig(t, DeliveryRow(1000))
-	cfg.Systems, cfg.WarmupLimit, cfg.Duration = []string{Mortard}, 0, length
+	cfg := briefConfig(t, rows.DeliveryRow(1000))
+	cfg.Systems, cfg.WarmupLimit, cfg.Duration = []string{systems.Mortard}, 0, length
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	trial := st.Trial
-	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+	st.Trial = func(ctx context.Context, e *rows.Entrant, s *results.Sample) error {
 		stalling := *e
 		stalling.Client = stallingClient{e.Client, e.Server.PIDs()[0], length}
 		return trial(ctx, &stalling, s)
@@ -53,7 +56,7 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 		t.Fatal(a.errs)
 	}
 	s := a.samples[0]
-	for until, q := range map[string]*Quantiles{"publish": s.PublishLatency, "delivery": s.Latency} {
+	for until, q := range map[string]*results.Quantiles{"publish": s.PublishLatency, "delivery": s.Latency} {
 		if q.P99 < 0.5*float64(length.Microseconds()) || s.Pauses.Seconds == 0 || s.Pauses.Explain(q.P99) {
 			t.Errorf("%s: p99 is %.0f µs, with the pauses %+v", until, q.P99, s.Pauses)
 		}
@@ -63,10 +66,10 @@ func TestArena_ABrokerStallIsNotAttributedToTheMachine(t *testing.T) {
 // A generator that waited for the broker would record one slow message, not every one that was due meanwhile.
 func TestArena_AStallAppearsInTheTail(t *testing.T) {
 	const length = 50 * time.Millisecond
-	cfg := briefConfig(t, DeliveryRow(2000))
-	cfg.Systems, cfg.WarmupLimit = []string{Floor, Mortard}, 0
+	cfg := briefConfig(t, rows.DeliveryRow(2000))
+	cfg.Systems, cfg.WarmupLimit = []string{systems.Floor, systems.Mortard}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
-	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+	st.Trial = func(ctx context.Context, e *rows.Entrant, s *results.Sample) error {
 		return e.WithJob(ctx, func(job load.Job) error {
 			job.Duration, job.Meter = 10*length, func(timed func() error) error {
 				defer stall(e.Server.PIDs()[0], 4*length, length)() // by then the schedule has begun
@@ -83,7 +86,7 @@ func TestArena_AStallAppearsInTheTail(t *testing.T) {
 		t.Fatalf("got %d samples and %v", len(a.samples), a.errs)
 	}
 	ofFloor, ofMortard := a.samples[0], a.samples[1]
-	for name, q := range map[string]*Quantiles{
+	for name, q := range map[string]*results.Quantiles{
 		"floor": ofFloor.Latency, "publish": ofMortard.PublishLatency, "delivery": ofMortard.Latency,
 	} {
 		if q.P99 < 0.5*float64(length.Microseconds()) { // a tenth of the messages were due during the stall

@@ -9,12 +9,16 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/bench/load"
+	"github.com/mortarmq/mortarmq/bench/report"
+	"github.com/mortarmq/mortarmq/bench/results"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 	cfg := briefConfig(t, "steady-deletion")
-	cfg.Systems, cfg.WarmupLimit = []string{Mortard, Franz}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{systems.Mortard, systems.Franz}, 0
 	cfg.FlushProbe = true
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	a.runRow(t.Context(), st)
@@ -27,7 +31,7 @@ func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 			t.Errorf("%s: got %d messages and %+v", s.System, s.Messages, o)
 		}
 	}
-	if err := WriteCharts(cfg.Out, a.samples); err != nil {
+	if err := report.WriteCharts(cfg.Out, a.samples); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Out, "steady-mortard-franz.svg")); err != nil {
@@ -38,10 +42,10 @@ func TestSteady_RecordsARealBrokerOnBothPorts(t *testing.T) {
 
 func TestSteady_SendsEachMessageToTheNextPartition(t *testing.T) {
 	cfg := briefConfig(t, "steady-4")
-	cfg.Systems, cfg.WarmupLimit = []string{Mortard, Franz}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{systems.Mortard, systems.Franz}, 0
 	a, st := newTestArena(t, cfg), cfg.steps()[0]
 	st.Partitions = 11 // each gets one message at first, and two of the 22 in the lead-in and the turn
-	st.Trial = func(ctx context.Context, e *Entrant, s *Sample) error {
+	st.Trial = func(ctx context.Context, e *rows.Entrant, s *results.Sample) error {
 		return e.WithJob(ctx, func(job load.Job) error {
 			var metrics bytes.Buffer
 			err := errors.Join(e.MeasureTimedPart(ctx, s, job), e.Server.Daemons()[0].Fetch("/metrics", &metrics))

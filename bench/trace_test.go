@@ -1,10 +1,14 @@
 package bench
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/bench/systems"
+)
 
 func TestTrace_ReadsARealBrokerAndWriter(t *testing.T) {
 	cfg := briefConfig(t, "trace-100000")
-	cfg.Systems, cfg.WarmupLimit = []string{Mortard}, 0
+	cfg.Systems, cfg.WarmupLimit = []string{systems.Mortard}, 0
 	a := newTestArena(t, cfg)
 	a.runRow(t.Context(), cfg.steps()[0])
 	if len(a.samples) != 1 {

@@ -8,7 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/report"
+	"github.com/mortarmq/mortarmq/bench/results"
 )
 
 func main() {
@@ -27,7 +28,7 @@ func main() {
 }
 
 func run(files, pages []string) (err error) {
-	runs := make([]bench.Results, len(files))
+	runs := make([]report.Results, len(files))
 	for i, file := range files {
 		runs[i], err = readResults(file)
 		if err != nil {
@@ -35,20 +36,20 @@ func run(files, pages []string) (err error) {
 		}
 	}
 	for _, page := range pages {
-		if err := bench.UpdatePageFromRuns(page, runs...); err != nil {
+		if err := report.UpdatePageFromRuns(page, runs...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func readResults(path string) (r bench.Results, err error) {
+func readResults(path string) (r report.Results, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return r, err
 	}
 	defer f.Close()
-	r.Env, r.Samples, err = bench.ReadJSONLines(f)
+	r.Env, r.Samples, err = results.ReadJSONLines(f)
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", path, err)
 	}

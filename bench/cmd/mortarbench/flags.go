@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 const usage = `mortarbench measures mortard on this machine. make bench builds both and runs it.
@@ -58,7 +60,7 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: "+
 		strings.Join(rowSets(), ", ")+", or names from --list, in which * matches any text")
 	fs.StringVar(&chosen.systems, "systems", "", "systems to run, separated by commas: all, or some of "+
-		strings.Join(bench.SystemNames(), ","))
+		strings.Join(systems.Names(), ","))
 	fs.DurationVar(&cfg.WarmupLimit, "warmup-limit", cfg.WarmupLimit,
 		"longest warm-up of a broker for one kind of load; a sixth bounds the wait for a quiet disk")
 	fs.Int64Var(&cfg.BacklogBytes, "backlog-bytes", cfg.BacklogBytes, "payload of a backlog")
@@ -89,7 +91,7 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 	if *list {
-		return nil, cmp.Or(bench.WriteInventory(stdout), flag.ErrHelp)
+		return nil, cmp.Or(rows.WriteInventory(stdout), flag.ErrHelp)
 	}
 	if err := checkNotZero(fs, &cfg); err != nil {
 		return nil, err

@@ -17,6 +17,9 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/machine"
+	"github.com/mortarmq/mortarmq/bench/report"
+	"github.com/mortarmq/mortarmq/bench/results"
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
@@ -59,7 +62,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if cfg.Dir == "" {
 		cfg.Dir = os.TempDir()
-		if bench.InMemory(cfg.Dir) {
+		if machine.InMemory(cfg.Dir) {
 			cfg.Dir = cfg.Out
 		}
 	}
@@ -68,7 +71,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	env := bench.ReadEnvironment(cfg)
 	fmt.Fprintf(stderr, "%d CPUs (%s), data in %s: %s\n", env.CPUs, env.CPU, cfg.Dir, env.FileSystem)
-	if bench.InMemory(cfg.Dir) && !cfg.InMemory {
+	if machine.InMemory(cfg.Dir) && !cfg.InMemory {
 		warning := "warning: " + cfg.Dir + " is in memory (tmpfs), so nothing is flushed: choose a disk with DIR="
 		fmt.Fprintln(stderr, warning)
 		defer fmt.Fprintln(stderr, warning) // again below the tables
@@ -91,7 +94,7 @@ func check(cfg bench.Config) error {
 	return cfg.Validate()
 }
 
-func measure(ctx context.Context, cfg *bench.Config, env *bench.Environment, stdout, stderr io.Writer) error {
+func measure(ctx context.Context, cfg *bench.Config, env *results.Environment, stdout, stderr io.Writer) error {
 	log, err := os.Create(filepath.Join(cfg.Out, "progress.log"))
 	if err != nil {
 		return err
@@ -104,7 +107,7 @@ func measure(ctx context.Context, cfg *bench.Config, env *bench.Environment, std
 		status = &statusLine{w: stderr, width: width - 1}
 	}
 	// The files survive a run that is killed. The last call of writeReport returns any lasting error.
-	cfg.Checkpoint = func(samples []bench.Sample) { _ = writeReport(cfg, env, samples, io.Discard) }
+	cfg.Checkpoint = func(samples []results.Sample) { _ = writeReport(cfg, env, samples, io.Discard) }
 	samples, runErr := bench.Run(ctx, cfg, io.MultiWriter(log, status))
 	status.clear()
 	if len(samples) == 0 {
@@ -114,19 +117,19 @@ func measure(ctx context.Context, cfg *bench.Config, env *bench.Environment, std
 }
 
 // writeReport writes the results' files and prints a summary.
-func writeReport(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, stdout io.Writer) error {
+func writeReport(cfg *bench.Config, env *results.Environment, samples []results.Sample, stdout io.Writer) error {
 	html := filepath.Join(cfg.Out, benchreport.PageFile)
 	err := errors.Join(
-		bench.WriteCharts(cfg.Out, samples),
+		report.WriteCharts(cfg.Out, samples),
 		writeFile(filepath.Join(cfg.Out, "results.jsonl"),
-			func(w io.Writer) error { return bench.WriteJSONLines(w, env, samples) }),
-		writeFile(html, func(w io.Writer) error { return bench.WriteHTML(w, env, samples) }),
+			func(w io.Writer) error { return results.WriteJSONLines(w, env, samples) }),
+		writeFile(html, func(w io.Writer) error { return report.WriteHTML(w, env, samples) }),
 		writeFile(filepath.Join(cfg.Out, "table.txt"), func(w io.Writer) error {
 			fmt.Fprintf(w, "%v\n\n", env)
-			return bench.WriteTable(w, samples)
+			return report.WriteTable(w, samples)
 		}))
 	fmt.Fprintln(stdout)
-	err = errors.Join(err, bench.WriteSummary(stdout, samples))
+	err = errors.Join(err, report.WriteSummary(stdout, samples))
 	if profiles, _ := filepath.Glob(filepath.Join(cfg.Out, "*-cpu.pprof")); len(profiles) > 0 {
 		fmt.Fprintf(stdout, "\nCPU profiles (%s has the other kinds)\n", filepath.Join(cfg.Out, "profiles.md"))
 		for _, file := range profiles {

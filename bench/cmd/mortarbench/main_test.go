@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 )
 
 func TestParse_ExplicitFlagsWinOverQuick(t *testing.T) {
@@ -53,7 +54,7 @@ func TestParse_PeersByNameAndBySystem(t *testing.T) {
 		}
 	}
 	cfg, err := parse([]string{"--peers", "all", "--rounds", "7"}, io.Discard)
-	if err != nil || len(cfg.Peers) != len(bench.Peers()) || cfg.Rounds != 7 {
+	if err != nil || len(cfg.Peers) != len(systems.Peers()) || cfg.Rounds != 7 {
 		t.Errorf("got %+v, %v", cfg, err)
 	}
 }
@@ -72,7 +73,7 @@ func TestParse_SelectsSystems(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		peers := slices.DeleteFunc(bench.Peers(),
+		peers := slices.DeleteFunc(systems.Peers(),
 			func(p string) bool { return !slices.Contains(slices.Concat(cfg.Systems, cfg.Peers), p) })
 		if strings.Join(peers, ",") != tt.peers || strings.Join(cfg.Required, ",") != tt.required {
 			t.Errorf("%q: peers %v, required %v", tt.args, peers, cfg.Required)
@@ -166,7 +167,7 @@ func TestRun_ListNamesEveryRowAndSystem(t *testing.T) {
 	if err := run(t.Context(), []string{"--list"}, &list, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range slices.Concat(bench.Names(), bench.SystemNames()) {
+	for _, name := range slices.Concat(rows.Names(), systems.Names()) {
 		if !slices.Contains(strings.Fields(list.String()), name) {
 			t.Errorf("%s is missing", name)
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/bench/systems"
 	"github.com/mortarmq/mortarmq/internal/spelling"
 )
 
@@ -25,8 +27,8 @@ func (s *selection) apply(cfg *bench.Config) (err error) {
 	switch s.systems {
 	case "":
 	case "all":
-		cfg.Systems = slices.DeleteFunc(bench.SystemNames(), func(name string) bool {
-			return s.peers != "" && slices.Contains(bench.Peers(), name) && !slices.Contains(cfg.Peers, name)
+		cfg.Systems = slices.DeleteFunc(systems.Names(), func(name string) bool {
+			return s.peers != "" && slices.Contains(systems.Peers(), name) && !slices.Contains(cfg.Peers, name)
 		})
 	default:
 		cfg.Systems = strings.Split(s.systems, ",")
@@ -39,7 +41,7 @@ func (s *selection) apply(cfg *bench.Config) (err error) {
 }
 
 // rowSets returns the names that stand for several rows.
-func rowSets() []string { return append([]string{"all"}, bench.SetNames()...) }
+func rowSets() []string { return append([]string{"all"}, rows.SetNames()...) }
 
 // chooseRows splits a list of rows, and expands the names that stand for several.
 func chooseRows(text string) (names []string) {
@@ -47,7 +49,7 @@ func chooseRows(text string) (names []string) {
 		if name == "all" {
 			name = "*"
 		}
-		if set := bench.InSet(name); len(set) > 0 {
+		if set := rows.InSet(name); len(set) > 0 {
 			names = append(names, set...)
 		} else {
 			names = append(names, matchRows(name)...)
@@ -58,7 +60,7 @@ func chooseRows(text string) (names []string) {
 
 // checkRows returns an error for the first name that is not a row, with the name that is closest to it.
 func checkRows(names []string) error {
-	known, sets := bench.Names(), rowSets()
+	known, sets := rows.Names(), rowSets()
 	for _, name := range names {
 		if slices.Contains(known, name) {
 			continue
@@ -74,7 +76,7 @@ func checkRows(names []string) error {
 
 // matchRows returns the rows that match a pattern. If there are none, it returns the pattern, for validation to report.
 func matchRows(pattern string) []string {
-	names := slices.DeleteFunc(bench.Names(), func(name string) bool {
+	names := slices.DeleteFunc(rows.Names(), func(name string) bool {
 		matched, err := path.Match(pattern, name)
 		return err != nil || !matched
 	})
@@ -86,7 +88,7 @@ func matchRows(pattern string) []string {
 
 // choosePeers finds peers by name or by the system's name, which is the name's beginning.
 func choosePeers(text string) (chosen []string, err error) {
-	all := bench.Peers()
+	all := systems.Peers()
 	switch text {
 	case "", "none":
 		return nil, nil
@@ -108,5 +110,5 @@ func choosePeers(text string) (chosen []string, err error) {
 }
 
 func peerChoices() string {
-	return "kafka, rocketmq, nats, all, none, or some of " + strings.Join(bench.Peers(), ", ")
+	return "kafka, rocketmq, nats, all, none, or some of " + strings.Join(systems.Peers(), ", ")
 }

@@ -109,7 +109,8 @@ const public = `
 	engine/shard engine/shard/dedupsnap engine/shard/fairqueue engine/shard/incarnation engine/shard/producer
 	engine/shard/split engine/shard/trim
 
-	bench
+	bench bench/load bench/machine bench/profiles bench/report bench/results bench/rows bench/systems
+	bench/host bench/host/delayline bench/host/floor bench/host/jvmpeer bench/host/stalldisk
 
 	tests/broker/groups tests/cluster tests/faults/crash tests/faults/history tests/faults/history/check tests/faults/sim
 	tests/harness tests/harness/cgrouptest tests/harness/epochs tests/harness/fakebroker tests/harness/jvm
