@@ -41,16 +41,12 @@ func TestAbortedRanges_EveryReaderUsesPagesInMemoryAndOnDisk(t *testing.T) {
 	}
 }
 
-func TestAbortedRanges_RowsOfLevel3MoveToPagesAndAreCompacted(t *testing.T) {
-	b := newTxnBroker(t, func(o *engine.Options) {
-		o.TinyTimers, o.RetentionEvery, o.MaxFeatureLevel = true, 20*time.Millisecond, 3
-	})
+// Data from below feature level 4 may have any number of aborted ranges in rows.
+func TestAbortedRanges_ExcessRowsMoveToPagesAndAreCompacted(t *testing.T) {
+	b := newTxnBroker(t, func(o *engine.Options) { o.RetentionEvery = 20 * time.Millisecond })
 	want := b.Alternate(20, "")
-	b.Restart(func() { b.Options.MaxFeatureLevel = 0 })
 	b.WantVisible(0, strings.Join(want, " "), 60) // no page has taken a sequence
-	if _, err := enginetest.NewPeer(t, b.Engine).DeclareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
-		t.Fatal(err)
-	}
+	b.Restart(func() { b.Options.TinyTimers = true })
 	b.AwaitPages()
 	b.WantValues(want)
 	b.Restart(nil)

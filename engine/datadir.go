@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/nocow"
 	"github.com/mortarmq/mortarmq/wal"
@@ -43,7 +44,9 @@ func (e *Engine) prepareStandaloneDataDir() (err error) {
 		return err
 	}
 	o.disableCopyOnWrite(e.log)
-	return nil
+	// Recovery may already write the formats of this level.
+	e.layout, err = raiseLayout(o.DataDir, e.layout, uint16(feature.Oldest))
+	return err
 }
 
 // maxParallelHeaderReads is how many file headers checkFileFormatVersions reads at once.

@@ -58,6 +58,7 @@ func openStepped(t testing.TB, dir string, at *enginetest.SimClock, disk *simdis
 	o.OpenDevice = func() (engine.Device, error) { return simDevice{disk.NewQueue()}, nil }
 	w.e = enginetest.MustOpen(t, o)
 	w.in = w.e.NewIngress()
+	w.runUntil(time.Second, func() bool { return w.e.View().Writable })
 	return w
 }
 

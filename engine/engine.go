@@ -187,6 +187,11 @@ func Open(opts Options) (*Engine, error) {
 		e.abortOpen()
 		return nil, err
 	}
+	if opts.member == nil && !opts.Stepped {
+		ready := make(chan struct{})
+		e.coord.WhenReady(func() { close(ready) })
+		<-ready
+	}
 	if e.timekeeper != nil {
 		e.timekeeper.Start(func() *Engine { return e })
 	}

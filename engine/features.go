@@ -26,17 +26,6 @@ func (o *Options) CheckFeatureLevel(path string, level uint16) error {
 	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.HighestFeatureLevel())
 }
 
-// localFeatureEnabledFunc returns a function that reports whether feature f may be used in this node's local files,
-// which are never sent to other nodes. The function works during recovery too, because it needs only the persisted
-// feature level and not the committed one. Any goroutine may call the function.
-func (e *Engine) localFeatureEnabledFunc(f feature.Feature) func() bool {
-	atOpen := e.layout.featureLevel()
-	if c := e.opts.member; c != nil {
-		atOpen = c.PersistedFeatureLevel
-	}
-	return func() bool { return feature.Level(max(atOpen, e.Handshake().FeatureLevel)) >= f.Level }
-}
-
 // raiseFeatureLevel persists the highest supported feature level, or in a cluster starts persisting it on every node,
 // and returns that level. It implements coord.Options.RaiseLevel.
 func (e *Engine) raiseFeatureLevel() (uint16, error) {
@@ -62,14 +51,11 @@ func (e *Engine) checkNodesSupportNewestLevel() (uint16, error) {
 // persistFeatureLevel raises the feature level in a standalone broker's layout.json to at least level, and tells the
 // coordinator the persisted level.
 func (e *Engine) persistFeatureLevel(level uint16) error {
-	if level > e.layout.featureLevel() {
-		raised := newLayout(e.layout.Journals, level)
-		copy(raised.ClusterID, e.layout.ClusterID)
-		if err := writeLayout(e.opts.DataDir, raised); err != nil {
-			return err
-		}
-		e.layout = raised
+	raised, err := raiseLayout(e.opts.DataDir, e.layout, level)
+	if err != nil {
+		return err
 	}
+	e.layout = raised
 	e.identity.Update(e.layout.featureLevel(), e.layout.clusterID())
 	e.coord.LevelPersisted(e.layout.featureLevel())
 	return nil

@@ -14,13 +14,13 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureDefinitions | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume | protocol.FeatureRetries | protocol.FeatureKafkaLink |
 	protocol.FeatureSettle | protocol.FeatureJobs | protocol.FeatureJobLists | protocol.FeatureKeyHash |
-	protocol.FeatureGroupCopies
+	protocol.FeatureGroupCopies | protocol.FeatureRedriveToGroup
 
 // Identity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
 // it, and any may read it.
 //
 // The level is reported as soon as every node has persisted it, a moment before it is committed. Otherwise the first
-// clients of a new broker would negotiate the base level for the life of their connections.
+// clients of a new broker would negotiate a lower level for the life of their connections.
 type Identity struct {
 	current atomic.Pointer[protocol.ConnectResult]
 }
@@ -34,20 +34,11 @@ func (i *Identity) Update(level uint16, cluster [16]byte) {
 
 // ConnectResult returns the response to a CONNECT of protocol version 2.
 func (i *Identity) ConnectResult() protocol.ConnectResult {
-	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Base)}
+	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Oldest)}
 	if current := i.current.Load(); current != nil {
 		r = *current
 	}
 	r.Features = servedFeatures
-	if feature.Level(r.FeatureLevel) < feature.Batches.Level {
-		r.Features &^= protocol.FeaturePublishBatch
-	}
-	if feature.Level(r.FeatureLevel) < feature.Transactions.Level {
-		r.Features &^= protocol.FeatureTransactions
-	}
-	if feature.Level(r.FeatureLevel) >= feature.RedriveToGroup.Level {
-		r.Features |= protocol.FeatureRedriveToGroup
-	}
 	return r
 }
 

@@ -79,6 +79,8 @@ func (e *Engine) servingHealth() Health {
 			Restriction: fmt.Sprintf("except %d quarantined partitions", len(e.quarantineReports)),
 			Quarantined: true,
 		}
+	case e.coord.BelowOldestLevel():
+		return Health{Restriction: "but writes are refused until the feature level is committed: free disk space"}
 	case e.coord.Fenced():
 		return Health{Restriction: "but writes are fenced by a final backup"}
 	case e.shards.MinFreeDiskBytes() < 0:

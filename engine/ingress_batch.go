@@ -4,7 +4,6 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -24,14 +23,9 @@ func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch
 
 // checkBatch makes the checks that apply to a PUB_BATCH but not to a PUB. It returns an error code and text, or 0.
 func (in *Ingress) checkBatch(p *protocol.PubBatch) (protocol.ErrorCode, string) {
-	registry := in.engine.coord.Registry()
-	switch err := feature.Level(registry.FeatureLevel()).Require(feature.Batches); {
-	case registry.Quarantined():
+	switch {
+	case in.engine.coord.Registry().Quarantined():
 		return protocol.CodeMetadataQuarantined, protocol.CodeMetadataQuarantined.Text()
-	case err != nil && feature.Level(in.engine.Handshake().FeatureLevel) >= feature.Batches.Level:
-		return protocol.CodeBackpressure, "the feature level is still being committed: retry"
-	case err != nil:
-		return protocol.CodeFeatureNotEnabled, `batches, properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`
 	case p.TopicID > math.MaxUint16:
 		return protocol.CodeUnknownTopic, unknownTopicIDText
 	case p.Partition == protocol.AnyPartition:

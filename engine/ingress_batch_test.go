@@ -2,7 +2,6 @@ package engine_test
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine"
@@ -70,22 +69,6 @@ func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
 	}
 }
 
-func TestPublishBatch_NeedsItsFeatureLevel(t *testing.T) {
-	t.Parallel()
-	o := enginetest.SmallOptions(t.TempDir())
-	o.MaxFeatureLevel = 1
-	e := enginetest.MustOpen(t, o)
-	defer enginetest.MustClose(t, e)
-	if h := e.Handshake(); h.FeatureLevel != 1 || h.Features.Has(protocol.FeaturePublishBatch) || h.ClusterID != [16]byte{} {
-		t.Errorf("handshake: %+v", h)
-	}
-	p := enginetest.NewPeer(t, e)
-	_, err := p.PublishBatch(testBatch(p.Declare("t", 1).TopicID, 1, 2))
-	if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "cluster finalize") {
-		t.Errorf("got %v, want an error that names the command", err)
-	}
-}
-
 func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
 	t.Parallel()
 	handshake := func(dir string) protocol.ConnectResult {
@@ -95,7 +78,7 @@ func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
 	}
 	dir := t.TempDir()
 	first, again, other := handshake(dir), handshake(dir), handshake(t.TempDir())
-	if first.FeatureLevel != uint16(feature.Newest) || first.Features != engine.ServedFeatures|protocol.FeatureRedriveToGroup ||
+	if first.FeatureLevel != uint16(feature.Newest) || first.Features != engine.ServedFeatures ||
 		first != again || first.ClusterID == other.ClusterID {
 		t.Errorf("first start %+v, restart %+v, another directory %+v", first, again, other)
 	}

@@ -25,17 +25,13 @@ type dataDirLayout struct {
 	Journals int `json:"journals"`
 	// Level is the feature level, which can only be raised. Format 1 has none and means the base level.
 	Level uint16 `json:"feature_level,omitempty"`
-	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory's feature level
-	// first exceeds the base level.
+	// ClusterID identifies the broker to clients. It is 16 random bytes. Format 1 has none.
 	ClusterID []byte `json:"cluster_id,omitempty"`
 	// Switching is set only in switchInProgressLayout.
 	Switching bool `json:"switching,omitempty"`
 }
 
 func newLayout(journals int, level uint16) dataDirLayout {
-	if level <= uint16(feature.Base) {
-		return dataDirLayout{Format: 1, Journals: journals}
-	}
 	id := make([]byte, 16)
 	rand.Read(id)
 	return dataDirLayout{Format: newestLayoutFormat, Journals: journals, Level: level, ClusterID: id}
@@ -44,6 +40,11 @@ func newLayout(journals int, level uint16) dataDirLayout {
 func (l dataDirLayout) clusterID() (id [16]byte) {
 	copy(id[:], l.ClusterID)
 	return id
+}
+
+func (l dataDirLayout) encode() []byte {
+	b, _ := json.Marshal(l) // no field can fail
+	return append(b, '\n')
 }
 
 func (l dataDirLayout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
@@ -68,7 +69,7 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(dir, "metadata")); err == nil {
-			level = uint16(feature.Base) // the directory is not new; recovery reads its level from the metadata
+			level = uint16(feature.Oldest) // the directory is not new; recovery reads its level from the metadata
 		}
 		found := countUsedShards(dir)
 		if found > 0 && want > 0 && want != found {
@@ -111,6 +112,23 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 			want, dir, l.Journals, l.Journals)
 	}
 	return l, nil
+}
+
+// raiseLayout raises the feature level in the layout file of dir to at least level, and returns the new layout.
+func raiseLayout(dir string, l dataDirLayout, level uint16) (dataDirLayout, error) {
+	if level <= l.featureLevel() {
+		return l, nil
+	}
+	raised := newLayout(l.Journals, level)
+	copy(raised.ClusterID, l.ClusterID)
+	err := writeLayout(dir, raised)
+	if wal.NoSpace(err) { // the broker must start, so that its topics can be read and deleted
+		err = overwriteSmallFile(filepath.Join(dir, layoutFileName), raised.encode())
+	}
+	if err != nil {
+		return l, fmt.Errorf("raising %s to feature level %d: %w", dir, level, err)
+	}
+	return raised, nil
 }
 
 // countUsedShards returns how many shards have data in dir, counting up to the highest one that has any. A broker that
@@ -171,11 +189,7 @@ func writeLayout(dir string, l dataDirLayout) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("creating the data directory: %w", err)
 	}
-	b, err := json.Marshal(l)
-	if err != nil {
-		return err
-	}
-	if err := replaceFile(path, append(b, '\n')); err != nil {
+	if err := replaceFile(path, l.encode()); err != nil {
 		return fmt.Errorf("creating %s: %w", path, err)
 	}
 	return nil

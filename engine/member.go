@@ -48,8 +48,6 @@ type MemberOptions struct {
 	OnDiskFailure func(error)
 	OnLogDamaged  func(log int)
 
-	// PersistedFeatureLevel is a feature level that the node is known to have persisted.
-	PersistedFeatureLevel uint16
 	// RaiseFeatureLevel starts persisting the newest feature level on every node.
 	RaiseFeatureLevel func() error
 	// CheckNodesSupportNewestLevel returns an error if some node cannot persist the newest feature level now.

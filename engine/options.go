@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery/jobs"
 	"github.com/mortarmq/mortarmq/internal/budget"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -211,6 +212,9 @@ func (o *Options) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+	check(o.MaxFeatureLevel == 0 || o.MaxFeatureLevel >= uint16(feature.Oldest),
+		"the highest feature level is %d, but older data is always raised: use %d to %d, or 0 for the newest",
+		o.MaxFeatureLevel, feature.Oldest, feature.Newest)
 	check(o.DataDir != "", "data_dir is empty: name the directory that holds the broker's data")
 	check(o.Shards >= 0 && o.Shards <= maxShards, "shards is %d: use 1 to %d, or 0 for the default", o.Shards, maxShards)
 	check(o.SegmentMaxBytes >= minSegmentMaxBytes && o.SegmentMaxBytes <= maxSegmentMaxBytes,

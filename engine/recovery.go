@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -263,7 +262,6 @@ func (e *Engine) walOpenOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFilesPerStore)
 	}
-	o.Store.IndexTimes = e.localFeatureEnabledFunc(feature.TimeIndex)
 	// A simulated device may not support paced removal.
 	o.Store.PaceRemovals, o.Store.TinyTrash = e.opts.OpenDevice == nil || e.opts.TinyTrash, e.opts.TinyTrash
 	if e.opts.TinySlices {

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -62,32 +60,5 @@ func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-func TestRecycle_WaitsForFinalize(t *testing.T) {
-	t.Parallel()
-	old := enginetest.SmallOptions(t.TempDir())
-	old.TopicIDs, old.MaxFeatureLevel = 1, 1
-	e := enginetest.MustOpen(t, old)
-	p := enginetest.NewPeer(t, e)
-	p.FillNew("old", 3)
-	p.RemoveTopic("old")
-	enginetest.MustClose(t, e)
-
-	upgraded := old
-	upgraded.MaxFeatureLevel = 0
-	e = enginetest.MustOpen(t, upgraded)
-	p = enginetest.NewPeer(t, e)
-	if _, err := p.DeclareWithRetry(protocol.Declare{Topic: []byte("new")}); err == nil || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
-		t.Errorf("before finalize: %v", err)
-	}
-	if _, err := p.DeclareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
-		t.Fatal(err)
-	}
-	p.FillNew("new", 1)
-	enginetest.MustClose(t, e)
-	if _, err := engine.Open(old); err == nil || !strings.Contains(err.Error(), "supports levels up to 1") {
-		t.Errorf("an older binary after finalize: %v", err)
 	}
 }

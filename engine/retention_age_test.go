@@ -25,17 +25,11 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 	t.Parallel()
 	const before, after = 600, 900
 	const age, size = `"retention_ms":3600000`, `"retention_bytes":1`
-	for name, tc := range map[string]struct {
-		limit  string
-		copied bool // to the timer store; at feature level 1 the message keeps its segment instead
-	}{"age, level 1": {age, false}, "size, level 1": {size, false}, "age": {age, true}, "size": {size, true}} {
+	for name, limit := range map[string]string{"age": age, "size": size} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o := enginetest.SmallOptions(t.TempDir())
 			o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
-			if !tc.copied {
-				o.MaxFeatureLevel = 1
-			}
 			e := enginetest.MustOpen(t, o)
 			defer func() { enginetest.MustClose(t, e) }()
 			p := enginetest.NewPeer(t, e)
@@ -67,20 +61,15 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 			restartAt(5 * time.Hour)
 			for topic := range ids {
 				req := p.Client.NextRequest()
-				p.Ingress.Request(p.Client, req, protocol.OpDeclare, enginetest.PayloadOf(enginetest.SettingsFrame(topic, `{`+tc.limit+`,"retention_unread":"`+topic+`"}`)))
+				p.Ingress.Request(p.Client, req, protocol.OpDeclare, enginetest.PayloadOf(enginetest.SettingsFrame(topic, `{`+limit+`,"retention_unread":"`+topic+`"}`)))
 				enginetest.Flush(p.Ingress)
 				must(p.Client.Answer(t, req))
 			}
 			await.True(t, "retention trims both topics", func() bool {
 				return enginetest.OldestRetained(t, e, "keep") > 1 && enginetest.OldestRetained(t, e, "delete") > before+1
 			})
-			if tc.copied {
-				await.True(t, "the message is copied", func() bool { return enginetest.TimerStored(t, e, "keep") == 1 })
-			}
+			await.True(t, "the message is copied", func() bool { return enginetest.TimerStored(t, e, "keep") == 1 })
 			first := enginetest.OldestRetained(t, e, "keep")
-			if first > before+1 && !tc.copied {
-				t.Fatalf("the topic begins at %d: delayed message %d was removed before it was due", first, before+1)
-			}
 			member := p.Subscribe("first", ids["keep"]).Sub.MemberID
 
 			restartAt(11 * time.Hour)

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -255,11 +254,6 @@ func (e *expiryTask) firstKeptByDelay(st *stream, first, bySize Sequence) Sequen
 		cutoffMs, maxHoldMs := e.dueTimeCutoff(seg, bySize)
 		if seg.latestDueMs == 0 || seg.latestDueMs < cutoffMs || (e.req.CopyAfterMs > 0 && seg.latestDueMs-cutoffMs > maxHoldMs) {
 			continue
-		}
-		if e.req.CopyAfterMs == 0 && seg.base < bySize && st.ages.lastLoggedHeldBase != seg.base {
-			st.ages.lastLoggedHeldBase = seg.base
-			e.s.log.Info("partition exceeds its size limit until a delayed message is due", logevent.RetentionHeldByDelay.Attr(),
-				"stream", st.id, "path", st.path(seg), "due", time.UnixMilli(int64(seg.latestDueMs)).UTC())
 		}
 		return seg.base
 	}

@@ -32,8 +32,6 @@ type recordAges struct {
 	// segment.latestDueMs covers the records before delaysScannedTo and those from firstWrittenSinceOpen on.
 	// firstWrittenSinceOpen is 0 until this process writes one.
 	delaysScannedTo, firstWrittenSinceOpen Sequence
-	// lastLoggedHeldBase is the base of the last segment that was logged as held back by a delay.
-	lastLoggedHeldBase Sequence
 }
 
 // ageBoundary says that every record before first is older than cutoffMs.

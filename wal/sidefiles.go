@@ -38,7 +38,7 @@ func (sf *sideFiles) onSealed(seg *segment) {
 	case complete:
 		sf.keepIndex(seg, &x)
 		sf.publishIndex(seg, &x)
-	case sf.storesTimes() && seg.st.isServed() && slices.Max(x.Sums) != 0:
+	case seg.st.isServed() && slices.Max(x.Sums) != 0:
 		x.From = x.Covered // the segment was continued after a restart, so its first reader fills the holes
 		sf.publishIndex(seg, &x)
 	}
@@ -116,9 +116,9 @@ func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
 	sf.s.atomicWrites.add(sf.indexWrite(seg, x))
 }
 
-// indexWrite returns the write of a segment's index file, in the newest format that is allowed.
+// indexWrite returns the write of a segment's index file, in the newest format.
 func (sf *sideFiles) indexWrite(seg *segment, x *format.SegIndex) *atomicWrite {
-	x.StoresTimes = sf.storesTimes()
+	x.StoresTimes = true
 	return &atomicWrite{
 		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st, work: stat.WorkSegmentRoll,
 		build: func() [][]byte {

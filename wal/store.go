@@ -150,9 +150,6 @@ type StoreOptions struct {
 	Renew func(SnapshotKind)
 	// Keys configures the index by key and message id.
 	Keys KeyOptions
-	// IndexTimes reports whether index files may have the format of feature level 6, with producers' timestamps. Once
-	// true, it stays true. nil means false.
-	IndexTimes func() bool
 }
 
 // withDefaults returns o with its zero values replaced, or every problem with it.

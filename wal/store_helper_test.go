@@ -25,7 +25,6 @@ func smallStore(pool *ring.Pool) OpenOptions {
 		Store: StoreOptions{
 			Dir: testDataDir, SegmentMaxBytes: 32 << 10, Pool: pool, Logger: quietLog,
 			Wall: func() uint64 { return 1_700_000_000_000 }, LogRollBytes: 8 << 10, DirectBytes: 16 << 10,
-			IndexTimes: func() bool { return true },
 		},
 	}
 }

@@ -8,14 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// With StoreOptions.IndexTimes, sweeps save the indexes of active segments. Bytes before the checkpoint are never
-// written again, so after a crash that part of an index is still valid, and only its holes have to be scanned.
+// Sweeps save the indexes of active segments. Bytes before the checkpoint are never written again, so after a crash
+// that part of an index is still valid, and only its holes have to be scanned.
 
 // saveIndexEveryBytes is how much an active segment must have grown for a sweep to save its index.
 const saveIndexEveryBytes = 1 << 20
-
-// storesTimes reports whether index files may have the second version of their format.
-func (sf *sideFiles) storesTimes() bool { return sf.s.o.IndexTimes != nil && sf.s.o.IndexTimes() }
 
 // saveActiveIndex writes a partial index of the stream's active segment, if that has grown enough. It is not flushed:
 // a power cut may cost a scan of the segment.
@@ -25,7 +22,7 @@ func (sf *sideFiles) saveActiveIndex(st *stream) {
 		return
 	}
 	// The file that recovery found may know more than st.index does.
-	if st.hasIndexFile || length < seg.savedIndexOffset+saveIndexEveryBytes || !sf.storesTimes() {
+	if st.hasIndexFile || length < seg.savedIndexOffset+saveIndexEveryBytes {
 		return
 	}
 	seg.savedIndexOffset = length

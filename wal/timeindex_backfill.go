@@ -72,7 +72,7 @@ func (sf *sideFiles) installTimes(seg *segment, scanned []format.IndexEntry, the
 		if seg == seg.st.active {
 			seg.savedIndexOffset = 0
 			sf.saveActiveIndex(seg.st)
-		} else if x == seg.index && seg.st.isServed() && sf.storesTimes() {
+		} else if x == seg.index && seg.st.isServed() {
 			sf.publishIndex(seg, x)
 		}
 		then(nil)

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -25,17 +26,15 @@ const (
 // timedLog is a store whose partition p0 has one message in each record. Their times rise, but not in order.
 type timedLog struct {
 	*node
-	o           OpenOptions
-	rng         *rand.Rand
-	times       []int64 // by sequence, from 1
-	storesTimes bool
+	o     OpenOptions
+	rng   *rand.Rand
+	times []int64 // by sequence, from 1
 }
 
-func newTimedLog(t *testing.T, seed uint64, storesTimes bool) *timedLog {
-	l := &timedLog{o: smallStore(ring.NewPool(256 << 20)), rng: rand.New(rand.NewPCG(seed, 0)), storesTimes: storesTimes}
+func newTimedLog(t *testing.T, seed uint64) *timedLog {
+	l := &timedLog{o: smallStore(ring.NewPool(256 << 20)), rng: rand.New(rand.NewPCG(seed, 0))}
 	l.o.Store.SegmentMaxBytes, l.o.Store.ScrubBytes = timedSegmentBytes, -1
 	l.o.Journal.FileBytes = 2 << 20
-	l.o.Store.IndexTimes = func() bool { return l.storesTimes }
 	l.node = openNode(t, simdisk.New(simdisk.Options{}), l.o)
 	return l
 }
@@ -117,8 +116,27 @@ func (l *timedLog) indexFiles() []string {
 	return slices.DeleteFunc(l.d.Paths(), func(p string) bool { return !strings.Contains(p, format.IndexSuffix) })
 }
 
+// restartWithOldIndexes restarts the store with its index files in the format from below feature level 6.
+func (l *timedLog) restartWithOldIndexes() {
+	l.close()
+	for _, path := range l.indexFiles() {
+		b := l.d.ReadFile(path)
+		base := Sequence(binary.BigEndian.Uint64(b[16:]))
+		x, err := format.DecodeIndex(b, p0, base)
+		if err != nil || x.Partial() { // that format has no partial indexes
+			l.d.RemoveFile(path)
+			continue
+		}
+		x.StoresTimes = false
+		b = make([]byte, format.IndexSize(x))
+		format.PutIndex(b, p0, base, x)
+		l.d.WriteFile(path, b)
+	}
+	l.start(l.d)
+}
+
 func TestTimeIndex_TheFirstLookupReadsLittle(t *testing.T) {
-	l := newTimedLog(t, 1, true)
+	l := newTimedLog(t, 1)
 	l.write(6 << 20)
 	l.wantCost("after writing", 0, 0)
 	l.restart()
@@ -134,27 +152,18 @@ func TestTimeIndex_TheFirstLookupReadsLittle(t *testing.T) {
 }
 
 func TestTimeIndex_EarlierSegmentsAreScannedOnce(t *testing.T) {
-	l := newTimedLog(t, 1, false)
+	l := newTimedLog(t, 1)
 	l.write(10 << 20)
-	l.restart()
-	l.wantCost("below the feature level", 9<<20, 12<<20)
-	l.wantCost("the second time", 0, 0)
-	l.write(1 << 20)
-	l.restart()
-	for _, path := range l.indexFiles() {
-		if version := l.d.ReadFile(path)[4]; version != 1 {
-			t.Fatalf("%s has version %d, which prevents a rollback", path, version)
-		}
-	}
-	l.storesTimes = true
+	l.restartWithOldIndexes()
 	l.write(2 << 20)
-	l.wantCost("at the feature level", 10<<20, 13<<20)
+	l.wantCost("the first time", 9<<20, 13<<20)
+	l.wantCost("the second time", 0, 0)
 	l.restart()
 	l.wantCost("after the next restart", 1, 16<<10)
 }
 
 func TestTimeIndex_ABadFileIsRebuilt(t *testing.T) {
-	other := newTimedLog(t, 2, true)
+	other := newTimedLog(t, 2)
 	other.write(2 << 20)
 	other.sweep()
 	stale := other.d.ReadFile(other.indexFiles()[0])
@@ -165,7 +174,7 @@ func TestTimeIndex_ABadFileIsRebuilt(t *testing.T) {
 		"stale":   func(d *simdisk.Disk, path string) { d.WriteFile(path, stale) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newTimedLog(t, 1, true)
+			l := newTimedLog(t, 1)
 			for _, segment := range []string{"the active segment", "a full segment"} {
 				l.write(3 << 20)
 				l.close()
@@ -180,7 +189,7 @@ func TestTimeIndex_ABadFileIsRebuilt(t *testing.T) {
 }
 
 func TestTimeIndex_AnActiveSegmentsIndexIsNotFlushed(t *testing.T) {
-	l := newTimedLog(t, 1, true)
+	l := newTimedLog(t, 1)
 	l.d.Inject(simdisk.Fault{Kind: ring.Sync, Path: "*.mqi*", Err: unix.EIO, Hit: func() { t.Error("it was flushed") }})
 	l.write(3 << 20)
 	l.sweep()
@@ -190,7 +199,7 @@ func TestTimeIndex_AnActiveSegmentsIndexIsNotFlushed(t *testing.T) {
 }
 
 func TestTimeIndex_AFullDiskLeavesNoOrphans(t *testing.T) {
-	l := newTimedLog(t, 1, true)
+	l := newTimedLog(t, 1)
 	l.d.Inject(simdisk.Fault{Kind: ring.Write, Path: "*.mqi.tmp", Err: unix.ENOSPC})
 	l.write(6 << 20)
 	l.sweep()
@@ -210,9 +219,11 @@ func TestTimeIndex_AFullDiskLeavesNoOrphans(t *testing.T) {
 
 func TestTimeIndex_MatchesAModelThroughCrashes(t *testing.T) {
 	for seed := range uint64(8) {
-		l := newTimedLog(t, seed, seed%2 == 0)
+		l := newTimedLog(t, seed)
 		for step := range 16 {
-			l.storesTimes = l.storesTimes || step == 6
+			if step == 6 && seed%2 == 1 {
+				l.restartWithOldIndexes()
+			}
 			l.write(timedRecordBytes + l.rng.IntN(3<<19))
 			switch l.rng.IntN(6) {
 			case 0:

@@ -122,7 +122,6 @@ type Node struct {
 	leaderLeaseEnd      atomic.Int64 // when the leader lease expires, unless the control loop renews it
 	clusterTimekeeper   *clusterTimekeeper
 	nodeFeatureLevels   featureLevelReports
-	featureLevelAtStart uint16
 	followerReadState   followerReadState
 	nomineeHeldRequests nomineeHeldRequests
 	leaderTransfer      leaderTransfer

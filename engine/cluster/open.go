@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -37,7 +38,6 @@ func (n *Node) initialize() error {
 		err = n.opts.Engine.CheckFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
-		n.featureLevelAtStart = state.Level
 		err = n.openEngineAndStateMachine(fromStoredReplicaState(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
@@ -131,7 +131,8 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 	m, err := replica.New(replica.Config{
 		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank,
 		Logs: cmp.Or(n.opts.Engine.Shards, n.opts.DefaultShards, 1), LogsRequired: n.opts.Engine.Shards != 0,
-		MaxLevel: n.opts.Engine.HighestFeatureLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
+		MinLevel: uint16(feature.Oldest), MaxLevel: n.opts.Engine.HighestFeatureLevel(),
+		Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
 		PreviousLease: previousLease, QuorumTimeout: n.opts.QuorumTimeout,
 		SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
 		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.SpaceReserveBytes()), Rand: n.opts.Random,
@@ -241,9 +242,8 @@ func (n *Node) tryOpenEngine(logs int, known engine.LogStartState, scrubbed []wa
 		HistoryBytes: n.opts.historyBytes(), RandomJournalKey: n.opts.Random,
 		Clock: n.WallClock(), DeliveryReplicaState: &n.followerReadState.deliveryReplicaState,
 		EarlierScrubStats: scrubbed, MarkSuspect: n.markSuspect, OnDiskFailure: n.reportDiskFailure,
-		OnLogDamaged:          func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
-		PersistedFeatureLevel: max(n.featureLevelAtStart, n.Handshake().FeatureLevel),
-		RaiseFeatureLevel:     n.raiseFeatureLevel, CheckNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
+		OnLogDamaged:      func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
+		RaiseFeatureLevel: n.raiseFeatureLevel, CheckNodesSupportNewestLevel: n.checkNodesSupportNewestLevel,
 	}
 	if n.cluster.Alone() {
 		m.BecomingSingleNode = !n.stateFile.State().Alone && !n.stateFile.State().Suspect

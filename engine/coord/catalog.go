@@ -163,9 +163,6 @@ func (c *catalog) createTopic(d *declareRequest) error {
 		check = c.meta.CheckCreateSystemTopic
 	}
 	err := check(d.topicName, d.partitionCount, c.topicIDs.pendingCreationCount, c.pendingPartitionCount)
-	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
-		err = c.retention.requireAllNodesSupport()
-	}
 	if err == nil && d.settings != nil {
 		*d.settings = d.settings.After(metadata.TopicSettings{})
 		err = c.compaction.checkSettings(d, nil, d.settings)
@@ -208,9 +205,6 @@ func (c *catalog) updateTopicSettings(d *declareRequest, t *metadata.Topic) erro
 	}
 	if settings = settings.After(t.Settings); err == nil {
 		err = c.compaction.checkSettings(d, t, &settings)
-	}
-	if err == nil {
-		err = c.retention.requireAllNodesSupport() // a release without retention cannot read this mutation
 	}
 	if err == nil && c.spreadRules.copiesDefinition(t) {
 		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {

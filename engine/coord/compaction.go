@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -52,7 +51,6 @@ type compaction struct {
 	topics            *port.RegistryHolder
 	loopPauser        *loopPauser
 	topicChanges      *topicChanges
-	features          *featureGate
 	retention         *retention
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 	// ensureSystemTopic creates a system topic unless it exists.
@@ -91,9 +89,7 @@ func (c *compaction) checkSettings(d *declareRequest, t *metadata.Topic, s *meta
 	if !s.Compacted() || (t != nil && t.Settings.Compacted()) {
 		return nil
 	}
-	switch err := c.features.require(feature.Compaction); {
-	case err != nil:
-		return err
+	switch {
 	case d.routeChange != nil || c.meta.Routes().Find(d.topicName) != nil:
 		return metadata.ErrCompactedShare
 	case isDeadLetterTopic(d.topicName):
@@ -144,8 +140,7 @@ func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
 }
 
 func (c *compaction) runCheckIfDue() (next time.Duration, due bool) {
-	if c.registryWithoutCompaction == c.topics.Registry() || c.features.finalizedLevel() < feature.Compaction.Level ||
-		c.nodeStatus.checkWritable() != nil {
+	if c.registryWithoutCompaction == c.topics.Registry() || c.nodeStatus.checkWritable() != nil {
 		return 0, false
 	}
 	if now := c.nodeStatus.leaseNow; now >= c.nextCheckAt {
@@ -252,8 +247,7 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 		NowMs: c.opts.WallMs(), TooNewAfterMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
 		OverdueBeforeMs: ago(times.MaxLagMs), ReportOverdue: times.MaxLagMs < metadata.MaxCompactionLagMs,
 		TombstoneCutoffMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes),
-		CheckInterval:      c.checkInterval(),
-		AllowSparseBatches: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
+		CheckInterval: c.checkInterval(),
 	}
 }
 

@@ -57,9 +57,6 @@ type Options struct {
 	SegmentBytes int64
 	// DLQRetention is the retention time of dead-letter topics that set none of their own (default unlimited).
 	DLQRetention time.Duration
-	// KnowRetention reports whether all nodes run a release that supports retention. While it returns false, no
-	// messages are removed and no topic can be given retention limits. The default always returns true.
-	KnowRetention func() bool
 	// RaiseLevel starts to persist the newest supported feature level on every node. It returns that level even with an
 	// error, which wraps a protocol.ErrorCode. A later call of Coordinator.LevelPersisted reports success. If
 	// RaiseLevel is nil, the level cannot be raised.
@@ -131,9 +128,6 @@ func (o *Options) setDefaults() {
 	setDefault(&o.MetadataSnapshotBytes, 64<<20)
 	setDefault(&o.RetentionEvery, DefaultRetentionEvery)
 	setDefault(&o.SegmentBytes, 64<<20)
-	if o.KnowRetention == nil {
-		o.KnowRetention = func() bool { return true }
-	}
 	if o.ClusterID == nil {
 		o.ClusterID = func() (none [16]byte) { return none }
 	}
@@ -198,6 +192,8 @@ type Coordinator struct {
 	loopsHaveGoroutines bool    // each delivery loop runs on a goroutine of its own
 	events              []event // the events that the current turn is handling
 	fence               writeFence
+	// explicitFreezeReason is the text of the last call of Freeze.
+	explicitFreezeReason string
 
 	nodeStatus        *nodeStatus
 	meta              *metadata.State
@@ -256,6 +252,7 @@ func (c *Coordinator) newParts(journals Log) {
 	c.topics = port.NewRegistryHolder(opts.ClusterID, log.lastDeletionSerial)
 	c.metaLog, log.topics = log, c.topics
 	c.features = &featureGate{opts: opts, nodeStatus: status, meta: meta, metaLog: log}
+	c.features.barrier.onChange = c.refreeze
 	c.admission = newMemoryAdmission(opts.Headroom, meta, c.proposedCounts)
 	recycler, _ := c.store.(Recycler)
 	c.topicIDs = &topicIDs{
@@ -314,7 +311,7 @@ func (c *Coordinator) newParts(journals Log) {
 	}
 	c.definitionHandler = &definitionHandler{
 		opts: opts, nodeStatus: status, meta: meta, metaLog: log, sessions: c.sessions,
-		changes: changes, features: c.features, spreadRules: shares, retention: c.retention, membership: c.membership,
+		changes: changes, spreadRules: shares, retention: c.retention, membership: c.membership,
 		heldDeliveries: c.heldDeliveries, groupCatalog: groups,
 	}
 	c.readHandler = &readHandler{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
@@ -325,7 +322,7 @@ func (c *Coordinator) newParts(journals Log) {
 	}
 	c.statsScheduler = &statsScheduler{builder: c.statsBuilder, mailbox: c.mailbox}
 	c.compaction = &compaction{opts: opts, nodeStatus: status, meta: meta, topics: c.topics, loopPauser: loops,
-		topicChanges: changes, features: c.features, retention: c.retention, postToCoordinator: post,
+		topicChanges: changes, retention: c.retention, postToCoordinator: post,
 		ignoredPolicyLogged: map[string]bool{}, ensureSystemTopic: c.catalog.ensureSystemTopic,
 		journalCount: c.layout.JournalCount}
 	c.catalog.compaction, c.statsBuilder.compaction = c.compaction, c.compaction

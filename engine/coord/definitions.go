@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/definition"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -24,7 +23,6 @@ type definitionHandler struct {
 	metaLog        *metaLog
 	sessions       *sessions
 	changes        *topicChanges
-	features       *featureGate
 	spreadRules    *spreadTopicRules
 	retention      *retention
 	membership     *membership
@@ -70,7 +68,7 @@ func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) d
 	return definition.Status{
 		Topic: t.Name, Route: route.ID, Role: d.spreadRules.definitionRole(t),
 		Version: t.Stamp.Version, Digest: d.meta.Digest(t),
-		Storable: d.features.finalizedLevel() >= feature.SpreadDefinitions.Level,
+		Storable: true,
 		Waiting:  d.retention.unconfirmedTrims.hasWaitingTrims(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
 	}
 }
@@ -103,9 +101,6 @@ func (d *definitionHandler) startWrite(
 	from pendingRequest, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
 ) error {
 	whole := m.Scope == protocol.DefinitionWhole
-	if err := d.features.require(feature.SpreadDefinitions); err != nil {
-		return err
-	}
 	if !whole && len(m.Write) > maxPartialDefinitionLen {
 		return fmt.Errorf("a part of a definition has at most %d bytes: %w",
 			maxPartialDefinitionLen, protocol.CodeInvalidRoute)

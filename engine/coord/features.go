@@ -20,6 +20,7 @@ type featureGate struct {
 
 	persistedLevel   atomic.Uint32 // the level that every node has persisted
 	proposalInFlight bool
+	barrier          levelBarrier
 }
 
 // FeatureLevel returns the feature level of the replayed metadata. Call it only before Run. Afterwards, get the level
@@ -38,7 +39,7 @@ func (c *Coordinator) LevelPersisted(level uint16) {
 func (f *featureGate) finalizedLevel() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
 
 // require returns an error unless the finalized level includes a feature. The error is retriable if that level is about
-// to be committed, as it is just after a new broker starts.
+// to be committed.
 func (f *featureGate) require(need feature.Feature) error {
 	if f.finalizedLevel() < need.Level && feature.Level(f.persistedLevel.Load()) >= need.Level {
 		return fmt.Errorf("feature level %d is still being committed; try again: %w",
@@ -52,55 +53,34 @@ func (f *featureGate) checkTopicSettings(s *metadata.TopicSettings) error {
 	if s != nil && s.KeyHash != protocol.KeyHashFNV1a {
 		return f.require(feature.KeyHash)
 	}
-	if s != nil && s.Import.Imported() {
-		return f.require(feature.Import)
-	}
-	if s != nil && (s.MaxKeyBytes != 0 || s.Kafka != "") {
-		return f.require(feature.Kafka)
-	}
-	if s != nil && s.Index {
-		return f.require(feature.KeyIndex)
-	}
 	return nil
 }
 
-// checkGroupSettings returns an error if s uses a feature that the finalized feature level lacks.
-func (f *featureGate) checkGroupSettings(s *metadata.GroupSettings) error {
-	for _, need := range []struct {
-		used    bool
-		feature feature.Feature
-	}{
-		{s.Handover != 0, feature.GroupHandover},
-		{s.IdleExpiry != 0, feature.GroupIdleExpiry},
-		{s.Shared || s.MaxMembers != 0, feature.SharedGroups},
-		{len(s.Tags) > 0, feature.TagFilters},
-		{s.Paused, feature.GroupPause},
-		{s.ByKey(), feature.KeyOrder},
-		{s.MaxAge != 0, feature.MaxAge},
-		{s.Limited(), feature.QueueLimits},
-	} {
-		if !need.used {
-			continue
-		}
-		if err := f.require(need.feature); err != nil {
-			return err
-		}
+// becomeLeader proposes the first feature level of a new leader, and closes the barrier if the data is below
+// feature.Oldest. Quarantined metadata has no known level, and refuses every write anyway.
+func (f *featureGate) becomeLeader() {
+	f.proposePersistedLevel()
+	if f.finalizedLevel() < feature.Oldest && f.nodeStatus.checkReadable() == nil {
+		f.barrier.close(f.proposalInFlight)
 	}
-	return nil
 }
 
 // proposePersistedLevel proposes to finalize the feature level that all nodes have persisted, if that is higher than
-// the current one. A refused proposal is repeated in a later turn.
+// the current one. It proposes at least feature.Oldest, which a node persists before it leads or follows. A refused
+// proposal is repeated in a later turn.
 func (f *featureGate) proposePersistedLevel() {
-	level := uint16(f.persistedLevel.Load())
+	level := max(uint16(f.persistedLevel.Load()), uint16(feature.Oldest))
 	if level <= f.meta.FeatureLevel() || f.proposalInFlight {
 		return
 	}
 	f.proposalInFlight = f.metaLog.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
 		f.proposalInFlight = false
-		if err == nil {
-			f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
+		if err != nil {
+			f.barrier.stopWaiting()
+			return
 		}
+		f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
+		f.barrier.open()
 	}) == nil
 }
 

@@ -1,12 +1,10 @@
 package coord
 
 import (
-	"cmp"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -18,27 +16,24 @@ const FencedText = port.FencedText
 // releases, then keep their messages, retry and look for another leader.
 type writeFence struct {
 	enabled atomic.Bool
-	// explicitFreezeReason is the text of the last call of Freeze. If it is not empty, the coordinator is frozen even
-	// without the fence.
-	explicitFreezeReason string
 }
 
-// frozenReason returns why the coordinator is frozen, or "".
+// frozenReason returns why the fence freezes the coordinator, or "".
 func (f *writeFence) frozenReason() string {
 	if f.enabled.Load() {
-		return cmp.Or(f.explicitFreezeReason, FencedText)
+		return FencedText
 	}
-	return f.explicitFreezeReason
+	return ""
 }
 
-// Fenced reports whether publishes must be refused. Any goroutine may call it.
+// Fenced reports whether the write fence is set. Any goroutine may call it.
 func (c *Coordinator) Fenced() bool { return c.fence.enabled.Load() }
 
 // SetFence sets or lifts the write fence, which makes the broker refuse all writes. done runs once, on any goroutine,
 // unless the coordinator stops first. After an error the change may still commit.
 func (c *Coordinator) SetFence(on bool, done func(error)) {
 	c.mailbox.postFunc(func() {
-		err := cmp.Or(c.nodeStatus.checkLeader(), c.features.require(feature.WriteFence))
+		err := c.nodeStatus.checkLeader()
 		if err == nil {
 			err = c.metaLog.propose(&metadata.WriteFence{On: on}, func(err error) {
 				if err == nil {
@@ -82,5 +77,5 @@ func (c *Coordinator) applyFence() {
 	} else {
 		c.opts.Logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
 	}
-	c.freeze(c.fence.explicitFreezeReason)
+	c.refreeze()
 }

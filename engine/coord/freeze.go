@@ -1,10 +1,12 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -20,8 +22,8 @@ func (c *Coordinator) Freeze(text string) { c.mailbox.postFunc(func() { c.freeze
 // order and those requests would block later ones on their connections. A refused change may still commit later, and
 // then takes effect.
 func (c *Coordinator) freeze(text string) {
-	c.fence.explicitFreezeReason = text
-	text = c.fence.frozenReason()
+	c.explicitFreezeReason = text
+	text = cmp.Or(text, c.features.barrier.frozenReason(), c.fence.frozenReason())
 	c.nodeStatus.frozenReason = text
 	c.copyStatusToLoops()
 	if text == "" {
@@ -29,6 +31,25 @@ func (c *Coordinator) freeze(text string) {
 	}
 	c.pauser.pauseAndGetControl().RefuseCommitWaiters(protocol.CodeReadOnlyDegraded, text)
 	c.refuseWaitingRequests(c.nodeStatus.checkWritable())
+}
+
+// refreeze brings the freeze up to date after the write fence or the levelBarrier has changed.
+func (c *Coordinator) refreeze() { c.freeze(c.explicitFreezeReason) }
+
+var (
+	belowOldestLevelRefusal = port.NewRefusal(protocol.CodeReadOnlyDegraded, belowOldestLevelText)
+	fencedRefusal           = port.NewRefusal(protocol.CodeReadOnlyDegraded, FencedText)
+)
+
+// PublishRefusal returns why the metadata forbids all publishes, or nil. Any goroutine may call it.
+func (c *Coordinator) PublishRefusal() *port.Refusal {
+	switch {
+	case c.BelowOldestLevel():
+		return belowOldestLevelRefusal
+	case c.Fenced():
+		return fencedRefusal
+	}
+	return nil
 }
 
 // NoRoom tells the coordinator that a journal cannot accept records until disk space is freed. Waiting ACKs and NACKs
@@ -42,6 +63,9 @@ func (c *Coordinator) NoRoom(journal int, text string) {
 
 func (c *Coordinator) onJournalFull(journal int, text string) {
 	c.journalFullQueued[journal].Store(false)
+	if journal == 0 {
+		c.features.barrier.stopWaiting()
+	}
 	c.pauser.ensurePaused().RefuseJournalCommitWaiters(journal, protocol.CodeStorageHighWatermark, text)
 	// Refuse the waiting metadata changes if the full journal can block them. They are all written to journal 0. A new
 	// group also writes its start positions to the journal of each partition.

@@ -99,7 +99,7 @@ func (c *groupCatalog) checkSameSettings(spec *groupSpec, g *metadata.Group) err
 		return nil
 	}
 	s := spec.settings.Inherit(&g.Settings, spec.namedSettings)
-	return cmp.Or(c.features.checkGroupSettings(spec.settings), g.CheckSameGroup(&s))
+	return g.CheckSameGroup(&s)
 }
 
 // createAndStart creates a group for a client, and calls done once the start positions of its cursors are committed
@@ -126,8 +126,7 @@ func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(
 		return err
 	}
 	if spec.settings != nil {
-		if err := cmp.Or(c.features.checkGroupSettings(spec.settings),
-			metadata.CheckNewTags(spec.settings.Tags, nil)); err != nil {
+		if err := metadata.CheckNewTags(spec.settings.Tags, nil); err != nil {
 			return err
 		}
 	}
@@ -151,9 +150,7 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	}
 	m.Implicit = (spec.isShareGroup || (len(spec.namedSettings) == 0 && m.Settings.IsDefault())) &&
 		c.features.finalizedLevel() >= feature.ImplicitGroups.Level
-	if err := cmp.Or(
-		c.features.checkGroupSettings(&m.Settings), c.checkQueueLimitsAllowed(topic, &m.Settings),
-	); err != nil {
+	if err := c.checkQueueLimitsAllowed(topic, &m.Settings); err != nil {
 		return err
 	}
 	partitions := int(c.meta.Topic(topic).Partitions)
@@ -257,8 +254,7 @@ func (c *groupCatalog) declareImplicit(g *metadata.Group, spec *groupSpec, done 
 // proposeDeclaration gives a group new settings, which may make it a work queue, or add order per key to one.
 func (c *groupCatalog) proposeDeclaration(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
 	if err := cmp.Or(
-		c.features.require(feature.ImplicitGroups), c.features.checkGroupSettings(s), s.Validate(),
-		c.checkQueueLimitsAllowed(g.Topic, s),
+		c.features.require(feature.ImplicitGroups), s.Validate(), c.checkQueueLimitsAllowed(g.Topic, s),
 	); err != nil {
 		return err
 	}
@@ -290,9 +286,7 @@ func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettin
 	if g.Settings.NeedsDeclaration(s) {
 		return c.proposeDeclaration(g, s, done)
 	}
-	if err := cmp.Or(
-		g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkQueueLimitsAllowed(g.Topic, s),
-	); err != nil {
+	if err := cmp.Or(g.CheckSetGroup(s), c.checkQueueLimitsAllowed(g.Topic, s)); err != nil {
 		return err
 	}
 	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/group"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -81,12 +80,9 @@ func (c *catalog) growTopic(d *declareRequest, t *metadata.Topic) error {
 	return err
 }
 
-// checkGrowth returns why partitions may not be added to t, or nil. The reason can be the feature level, a large
-// broadcast group or an outdated client.
+// checkGrowth returns why partitions may not be added to t, or nil. The reason can be a large broadcast group
+// or an outdated client.
 func (c *catalog) checkGrowth(d *declareRequest, t *metadata.Topic) error {
-	if err := c.features.require(feature.AddedPartitions); err != nil {
-		return err
-	}
 	for _, g := range t.Groups() {
 		if g.Settings.Broadcast && len(g.Members)*int(d.partitionCount) > group.MaxBroadcastAssignments {
 			return fmt.Errorf("broadcast group %.64q has %d members, and members times partitions may not exceed %d: %w",

@@ -18,7 +18,7 @@ import (
 // to 39 is record 5 of partition 1 of topic 2. The store's list of trims starts empty.
 func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
 	h := trimHistory{state: trim.State{CommittedFirstSeq: 1}}
-	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
+	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.Oldest)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
 	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})

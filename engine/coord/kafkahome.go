@@ -1,11 +1,8 @@
 package coord
 
 import (
-	"cmp"
-
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -38,7 +35,7 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	if c.changes.byName.deferIfInFlight(kafkaHomeKey, func(error) { c.changeKafkaHome(edit, done) }) {
 		return
 	}
-	if err := cmp.Or(c.nodeStatus.checkLeader(), c.features.require(feature.KafkaHome)); err != nil {
+	if err := c.nodeStatus.checkLeader(); err != nil {
 		done(err)
 		return
 	}

@@ -42,12 +42,11 @@ type Table struct {
 	id   ledger.TableID
 }
 
-// KafkaMembers returns the table of the members of Kafka groups. It may be written only if the feature level includes
-// feature.KafkaMembers.
+// KafkaMembers returns the table of the members of Kafka groups.
 func (c *Coordinator) KafkaMembers() Table { return Table{c.loops.Loops()[0], kafkaMembersTable} }
 
 // KafkaGroups returns the table that stores the type and configs of each Kafka group. It also stores the members that
-// use Kafka's consumer protocol. It may be written only if the feature level includes feature.KafkaGroupTypes.
+// use Kafka's consumer protocol.
 func (c *Coordinator) KafkaGroups() Table { return Table{c.loops.Loops()[0], kafkaGroupsTable} }
 
 // WriteKafkaRows stores offsets of Kafka groups; see Table.Write.

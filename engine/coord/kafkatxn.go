@@ -12,8 +12,8 @@ type KafkaTxStats struct {
 	// OldestOpen is the age of the oldest transaction that holds a partition's consumers back, or 0.
 	OldestOpen time.Duration
 	// Ranges counts the sequence ranges of open and aborted transactions in memory, in the shard that has the most. A
-	// shard that reaches MaxRanges refuses new transactions in the topics that have many ranges. From feature level 4,
-	// aborted ranges move to disk long before that limit is reached.
+	// shard that reaches MaxRanges refuses new transactions in the topics that have many ranges. Aborted ranges
+	// move to disk long before that limit is reached.
 	Ranges, MaxRanges int
 
 	// Only a leader sets the remaining fields. IDs is the number of transactional ids. The others count the outcomes of
@@ -29,8 +29,8 @@ func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 
 // KafkaTransactions runs f on the caller's goroutine, with exclusive access to the state machine of Kafka transactions.
 // Neither f nor any callback that f registers may block, because delivery loops wait for them. The state machine's
-// writes are ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low,
-// f is not run and the error wraps a protocol.ErrorCode.
+// writes are ordered with those of WriteKafkaRows. If the node has not begun to lead, f is not run and the error
+// wraps a protocol.ErrorCode.
 func (c *Coordinator) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 	return c.loops.KafkaTransactions().WithMachine(f)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -67,10 +68,12 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 }
 
 // checkCanPropose returns why a mutation may not be proposed, or nil. The write fence does not block mutations that
-// record a new leader or change the fence itself.
+// record a new leader or change the fence itself. No freeze blocks the mutation that opens the levelBarrier.
 func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
-	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
-	if exempt && l.nodeStatus.frozenReason == FencedText && l.nodeStatus.logFailure == "" {
+	passesFence := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
+	opensBarrier := m.Type() == metadata.TypeFeatureLevel && l.meta.FeatureLevel() < uint16(feature.Oldest)
+	exempt := opensBarrier || (passesFence && l.nodeStatus.frozenReason == FencedText)
+	if exempt && l.nodeStatus.logFailure == "" {
 		return l.nodeStatus.checkReadable()
 	}
 	return l.nodeStatus.checkWritable()

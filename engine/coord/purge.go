@@ -63,7 +63,7 @@ func (p *purger) checkRequest(d *declareRequest, t *metadata.Topic) error {
 	if d.hasFlag(protocol.DeclareFlagDryRun) {
 		return nil
 	}
-	return cmp.Or(p.nodeStatus.checkWritable(), p.retention.requireAllNodesSupport())
+	return p.nodeStatus.checkWritable()
 }
 
 // resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It moves each bound that lies

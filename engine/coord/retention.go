@@ -1,13 +1,11 @@
 package coord
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
-	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -59,15 +57,6 @@ func (r *retention) limitsOf(t *metadata.Topic) metadata.Retention {
 	return t.Settings.Retention
 }
 
-// requireAllNodesSupport returns an error unless every node understands the mutations that came with retention.
-func (r *retention) requireAllNodesSupport() error {
-	if r.opts.KnowRetention() {
-		return nil
-	}
-	return fmt.Errorf("a node of the cluster has an older version without retention, or has not been seen since "+
-		"this node started: upgrade all nodes first, or try again in a few minutes: %w", protocol.CodeMetadataReadOnly)
-}
-
 func (r *retention) scheduleCheckNow() { r.nextCheckAt = 0 }
 
 // recheckIfHeldBack schedules a retention check at once if consumer groups were holding back the topic's retention.
@@ -94,8 +83,6 @@ func (r *retention) tick() (next time.Duration, due bool) {
 		return 0, false
 	case r.nodeStatus.checkWritable() != nil:
 		return 0, false
-	case !r.opts.KnowRetention():
-		return now + r.opts.RetentionEvery, true
 	case now >= r.nextCheckAt:
 		r.nextCheckAt = now + r.opts.RetentionEvery
 		if r.pendingScanCount == 0 {
@@ -139,15 +126,12 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	r.limitsBeingScanned[t.ID] = limits
 	now := r.opts.AgingMs(time.Duration(limits.Ms) * time.Millisecond)
 	request := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now,
-		KeepDelayed: !limits.Unread}
+		KeepDelayed: !limits.Unread, CopyAfterMs: uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))}
 	request.Done = func(e *wal.Expiry) { r.postToCoordinator(func() { r.onScanDone(e) }) }
 	if limits.Ms > 0 && limits.Ms < now {
 		request.BeforeMs = now - limits.Ms
 		request.RollMs = now -
 			min(max(limits.Ms/segmentRollsPerRetentionTime, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
-	}
-	if r.loopPauser.ensurePaused().TimerStoreEnabled() {
-		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
 	r.expireParcels(t, &request, limits)
 	for journal := range r.journalCount {
@@ -232,11 +216,6 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 	if !r.mayTrim(t, limits) {
 		return
 	}
-	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loopPauser.ensurePaused().TimerStoreEnabled() {
-		// Discard the scan's result, because the timer store was enabled during the scan. That changes the meaning of
-		// Expiry.Needed.
-		return
-	}
 	id, incarnation := t.ID, r.topicIDs.incarnation(t.ID)
 	r.inFlightTrimCounts[id]++
 	r.loopPauser.ensurePaused().PreserveDelayedBeforeTrim(e, func(found []wal.Beginning) {
@@ -284,7 +263,7 @@ func (r *retention) endTrim(topic uint16) {
 
 // mayTrim reports whether a trim that was computed under limits may still be proposed for t, which may be nil.
 func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
-	return t != nil && r.nodeStatus.isLeader() && !r.topicChanges.deletingTopicIDs[t.ID] && r.opts.KnowRetention() &&
+	return t != nil && r.nodeStatus.isLeader() && !r.topicChanges.deletingTopicIDs[t.ID] &&
 		!r.topicChanges.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
 }
 

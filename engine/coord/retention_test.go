@@ -192,26 +192,6 @@ func TestRetention_DeadLettersAreKeptForAWhile(t *testing.T) {
 	}
 }
 
-// A node of an older version could not read the metadata any more.
-func TestRetention_WaitsForAllNodesToKnowIt(t *testing.T) {
-	know := false
-	b := newBench(t, func(o *Options) { o.KnowRetention = func() bool { return know } })
-	c := b.client()
-	d := protocol.Declare{Topic: []byte("t"), Partitions: 1, Flags: protocol.DeclareFlagSettings, Settings: []byte(`{"retention_ms":5000}`)}
-	b.want("a topic with a retention", b.do(c, d.AppendFrame(nil)), "ERR 0x2003 a node of the cluster has an older version")
-	b.want("one without", b.do(c, declare("t", 1, 0)), "OK DECLARE id=1")
-	d.Partitions, d.Flags = 0, protocol.DeclareFlagSettings|protocol.DeclareFlagUpdate
-	b.want("a change", b.do(c, d.AppendFrame(nil)), "ERR 0x2003")
-	know = true
-	b.want("a change when all know it", b.do(c, d.AppendFrame(nil)), "OK DECLARE id=1")
-	know = false
-	b.store.expiries = nil
-	b.advance(2 * DefaultRetentionEvery)
-	if len(b.store.expiries) != 0 {
-		t.Error("something is to be removed although a node would not understand it")
-	}
-}
-
 func TestRetention_AClockThatJumpsAheadMakesNothingOld(t *testing.T) {
 	const begun, hour = 1_600_000_000_000, 3_600_000
 	wall := uint64(begun)

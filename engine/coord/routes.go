@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,7 +25,7 @@ func (c *catalog) handleSetRoute(from pendingRequest, payload []byte) error {
 	var m protocol.SetRoute
 	err := m.Decode(payload)
 	if err == nil {
-		err = cmp.Or(m.Route.Validate(), c.nodeStatus.checkReadable(), c.features.require(feature.SpreadTopics))
+		err = cmp.Or(m.Route.Validate(), c.nodeStatus.checkReadable())
 	}
 	var settings metadata.TopicSettings
 	if err == nil && len(m.Settings) > 0 {

@@ -32,8 +32,6 @@ func routeBench(t *testing.T) (*bench, *stubClient) {
 func TestSetRoute_RefusalsLeaveTheConnectionOpenAndStoreNothing(t *testing.T) {
 	b := newBench(t, inCluster(1))
 	c := b.client()
-	b.want("at level 1", b.do(c, setRouteFrame(1, protocol.RouteActive, 1, "")), "ERR 0x2007")
-	b.enableFeatures()
 	b.want("epoch 0", b.do(c, setRouteFrame(0, protocol.RouteActive, 1, "")), "ERR 0x0084")
 	b.want("unknown setting", b.do(c, setRouteFrame(1, protocol.RouteActive, 1, `{"colour":1}`)), "ERR 0x000B")
 	if c.last != "" || len(b.c.meta.Routes()) != 0 || b.c.meta.LastTopic() != 0 {

@@ -6,14 +6,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func TestIndexSetting_NeedsItsFeatureLevelAndChangesOnlyWhenNamed(t *testing.T) {
+func TestIndexSetting_ChangesOnlyWhenNamed(t *testing.T) {
 	b, c := withTopic(t, 1)
 	declare := func(name, settings string, flags uint16) []byte {
 		return (&protocol.Declare{Topic: []byte(name), Flags: flags | protocol.DeclareFlagSettings, Settings: []byte(settings)}).AppendFrame(nil)
 	}
-	b.want("create at level 1", b.do(c, declare("new", `{"index":true}`, 0)), "ERR 0x2007")
-	b.want("update at level 1", b.do(c, updateTopic("t", `{"index":true}`)), "ERR 0x2007")
-	b.enableFeatures()
 	for _, step := range []struct {
 		frame            []byte
 		answer, settings string

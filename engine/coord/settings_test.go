@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -106,25 +105,6 @@ func TestNewGroupSettings_HaveBounds(t *testing.T) {
 		`{"idle_expiry_ms":-1}`, `{"idle_expiry_ms":9223372036854775807}`,
 	} {
 		b.want(settings, b.do(c, declareGroup("t", "g", settings, 0)), "ERR 0x2002")
-	}
-}
-
-func TestNewGroupSettings_AreNotStoredBeforeFinalize(t *testing.T) {
-	b, c := withTopic(t, 1)
-	b.do(c, declareGroup("t", "g", "", 0))
-	before := len(b.records)
-	for _, s := range []string{`{"handover_ms":9000}`, `{"idle_expiry_ms":9000}`} {
-		for i, frame := range [][]byte{
-			subWith("new", s), subWith("g", s), declareGroup("t", "new", s, 0),
-			declareGroup("t", "g", s, protocol.DeclareFlagUpdate), declareGroup("t", "g", s, merge),
-		} {
-			if got := b.do(c, frame); !strings.Contains(got, "mortarmq cluster finalize") {
-				t.Errorf("request %d with %s: %s", i, s, got)
-			}
-		}
-	}
-	if len(b.records) != before {
-		t.Errorf("%d mutations were stored", len(b.records)-before)
 	}
 }
 

@@ -24,7 +24,14 @@ func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
 			c.topicIDs.updateJournals(func() { served(ErrMustReopen) })
 			return
 		}
-		served(c.becomeLeader(e))
+		if err := c.becomeLeader(e); err != nil {
+			served(err)
+			return
+		}
+		c.features.barrier.whenReady(func() {
+			_ = c.catalog.orphans.proposeRecreation() // after a failure, the next creation of a topic tries again
+			served(nil)
+		})
 	})
 }
 
@@ -67,7 +74,6 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 	}
 	c.trims.reapplyAll() // the node may have postponed some trims while it was a follower
 	c.proposeLeaderChange()
-	_ = c.catalog.orphans.proposeRecreation() // after a failure, the next creation of a topic tries again
 	return nil
 }
 
@@ -77,7 +83,7 @@ func (c *Coordinator) proposeLeaderChange() {
 	if err != nil && c.nodeStatus.quarantineReason == "" {
 		c.opts.Logger.Error("failed to record the leader epoch", logevent.EpochWriteFailed.Attr(), "err", err)
 	}
-	c.features.proposePersistedLevel()
+	c.features.becomeLeader()
 }
 
 func (c *Coordinator) stepDown(text string) {

@@ -332,6 +332,14 @@ func newBench(t testing.TB, change ...func(*Options)) *bench {
 // start makes a new coordinator from what is committed.
 func (b *bench) start(change ...func(*Options)) {
 	b.t.Helper()
+	b.recover(change...)
+	b.commit()
+	b.d.take()
+}
+
+// recover is start without committing the new leader's first proposals.
+func (b *bench) recover(change ...func(*Options)) {
+	b.t.Helper()
 	opts := Options{NodeID: 1, Now: func() time.Duration { return b.now }, WallMs: func() uint64 { return 1 }}
 	for _, f := range change {
 		f(&opts)
@@ -352,8 +360,6 @@ func (b *bench) start(change ...func(*Options)) {
 		b.t.Fatal(err)
 	}
 	b.c.proposeLeaderChange()
-	b.commit()
-	b.d.take()
 }
 
 func (b *bench) client() *stubClient {

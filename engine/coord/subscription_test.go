@@ -415,8 +415,8 @@ func TestRun_ServesUntilTheContextEnds(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	if len(b.log.pending) != 1 {
-		t.Errorf("%d mutations were proposed at the start, want the leader change", len(b.log.pending))
+	if len(b.log.pending) != 2 {
+		t.Errorf("%d mutations were proposed at the start, want the leader change and the level", len(b.log.pending))
 	}
 	if _, err := c.Stats(t.Context(), Everything); !errors.Is(err, ErrClosed) {
 		t.Errorf("Stats after the end: %v", err)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -56,9 +55,6 @@ const idReserveDivisor = 16
 func (a *topicIDs) nextID(name string) (uint16, error) {
 	if fresh := int(max(a.meta.LastTopic(), a.lastOrphanID)) + a.pendingCreationCount + 1; fresh <= a.opts.TopicIDs {
 		return uint16(fresh), nil
-	}
-	if err := feature.Level(a.meta.FeatureLevel()).Require(feature.IDReuse); err != nil {
-		return 0, fmt.Errorf("all %d topic ids have been used: %w", a.opts.TopicIDs, err)
 	}
 	usable := func(id uint16) bool { return !a.reservedIDs[id] && a.incarnation(id) <= a.committedIncarnation }
 	if id := a.meta.ReusableTopicID(name, usable); id != 0 {

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -188,9 +187,6 @@ func (l *localTrims) publishFirstSequence(t *metadata.Topic, partition uint16, s
 func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim.State) {
 	start := delivery.PartitionStartSeqs{RemovedBefore: s.LogStart, LostBefore: s.LostBefore}
 	switch {
-	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
-		// Leave start.ReportedStart unset below this feature level, because a leader at level 3 would not keep it up to
-		// date.
 	case t.Settings.Compacted():
 		start.ReportedStart = s.LogStart
 		l.logStartsMu.Lock()
@@ -312,7 +308,7 @@ func (l *localTrims) forgetLogStart(k trim.Key) {
 }
 
 // LogStart returns the sequence before which retention and purges have removed the messages of a compacted partition.
-// Below feature level 4 it is 1. Any goroutine may call it.
+// Any goroutine may call it.
 func (c *Coordinator) LogStart(t *Topic, partition uint16) uint64 {
 	return c.trims.logStart(trim.Key{Topic: t.ID, Partition: partition, Incarnation: t.Incarnation})
 }

@@ -34,9 +34,8 @@ type trimWriter struct {
 	unrecordedLosses map[trim.Key]wal.Sequence
 	// noCleanupNeeded is false while a trim may have been interrupted between its steps, or a deleted topic may still
 	// have trim rows in the ledgers. cleanUpInterruptedTrims then runs at nextCleanupAt.
-	noCleanupNeeded      bool
-	nextCleanupAt        time.Duration
-	lastSeenFeatureLevel uint16 // the feature level at the last tick
+	noCleanupNeeded bool
+	nextCleanupAt   time.Duration
 }
 
 // trimJob commits the trims of several partitions of one topic together. Its requests are sorted by partition.
@@ -50,7 +49,7 @@ type trimJob struct {
 // becomeLeader looks for lost messages, then tells readers where each partition begins and what it has lost.
 func (w *trimWriter) becomeLeader() {
 	w.localTrims.stopWatchingTrimRows()
-	w.unrecordedLosses, w.lastSeenFeatureLevel = w.lossReport.findLosses(), w.meta.FeatureLevel()
+	w.unrecordedLosses = w.lossReport.findLosses()
 	w.localTrims.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		s.LostBefore = max(s.LostBefore, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
 		w.localTrims.publishFirstSequence(t, partition, s)
@@ -283,10 +282,6 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 // tick completes or abandons interrupted trims, and returns when it is due again. It must run before the checks of
 // retention and compaction, because those would drop the parcels that an interrupted trim needs.
 func (w *trimWriter) tick() (next time.Duration, due bool) {
-	if level := w.meta.FeatureLevel(); level != w.lastSeenFeatureLevel {
-		w.lastSeenFeatureLevel = level
-		w.localTrims.forEachTrimmedPartition(w.localTrims.publishLogStart)
-	}
 	if w.noCleanupNeeded || w.nodeStatus.checkWritable() != nil {
 		return 0, false
 	}

@@ -84,7 +84,7 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 
 func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) {
 	h := trimHistory{state: trim.State{CommittedFirstSeq: 1}}
-	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
+	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.Oldest)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
 	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})

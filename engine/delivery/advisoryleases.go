@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -65,7 +64,7 @@ func (a *advisoryLeaseSaver) onResumed(rd *groupReader, seq ledger.Sequence) {
 // gateway, because any other member learns that its deliveries have ended with its connection.
 func (a *advisoryLeaseSaver) appliesTo(rd *groupReader) bool {
 	g := rd.group
-	if g.savesLeases() || g.isBroadcast || a.loop.topics.FeatureLevel() < feature.SavedLeases.Level {
+	if g.savesLeases() || g.isBroadcast {
 		return false
 	}
 	return g.workQueue != nil || (rd.owner != nil && rd.owner.sub.HostedByGateway)

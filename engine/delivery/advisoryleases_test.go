@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -109,13 +108,4 @@ func TestAdvisoryLease_ACancelWaitsForTheCommitOfADetach(t *testing.T) {
 	app.cancel("running", 0, protocol.CodeBackpressure)
 	app.cancel("running", 0, protocol.CodeMessageInFlight)
 	app.cancel("waiting", 0, nil)
-}
-
-func TestAdvisoryLease_NeedsItsFeatureLevel(t *testing.T) {
-	r, _ := newPlainBusyRig(t)
-	r.level = feature.SavedLeases.Level - 1
-	r.publishTopics()
-	r.stop()
-	r.detach(time.Hour, jobToken)
-	r.wantRows(0)
 }

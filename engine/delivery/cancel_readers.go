@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -26,7 +25,7 @@ func (rd *groupReader) cancelStateOf(seq ledger.Sequence) jobs.CancelState {
 // the same messages, or using up a queue's limits a second time. Other readers keep delivering without a quorum.
 func (rd *groupReader) needsLeaderLease() bool {
 	d := rd.loop
-	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
+	if rd.group.workQueue != nil {
 		return true
 	}
 	return d.jobs.HasRows() && d.jobs.HasRowsOfTopic(&rd.part.Partition)

@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,11 +25,10 @@ func newCompactor(d *Loop) *compact.Store {
 	budget := sync.OnceValue(func() *throttle.Budget { return &disks.IOBudgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tableWriter, UsesTestLimits: cfg.UsesTestLimits, RateLimiter: budget,
-		Read:               d.service.submitRead,
-		MayStoreTimeBounds: func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
-		Now:                func() time.Duration { return d.monotonicNow },
-		FreeSpace:          func() port.DiskSpace { return disks.FreeSpace(d.journal) },
-		QuarantinedBefore:  func(topic uint16) wal.Sequence { return disks.DamagedBeforeSequence(d.journal, topic) },
+		Read:              d.service.submitRead,
+		Now:               func() time.Duration { return d.monotonicNow },
+		FreeSpace:         func() port.DiskSpace { return disks.FreeSpace(d.journal) },
+		QuarantinedBefore: func(topic uint16) wal.Sequence { return disks.DamagedBeforeSequence(d.journal, topic) },
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/internal/container"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -84,7 +83,6 @@ type delayScheduler struct {
 	deliveryIDIssuer *deliveryIDIssuer
 	scanner          *logread.DelayedScanner
 	readerWakeups    *container.TimerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
-	spansEnabled     func() bool
 	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the parameter at is
 	// the sequence at which the read failed.
 	resumeReader func(rd *groupReader, at wal.Sequence, err error)
@@ -106,12 +104,6 @@ func (t *delayScheduler) correctWallClockRounding(left time.Duration) time.Durat
 		t.monotonicWallOffset = gap
 	}
 	return left + t.monotonicWallOffset - gap
-}
-
-// TimerStoreEnabled reports whether the feature level allows delayed messages to be kept in spans (ledger.Span) and
-// parcels. Any goroutine may call it.
-func (s *Service) TimerStoreEnabled() bool {
-	return s.cfg.Topics.FeatureLevel() >= feature.TimerStore.Level
 }
 
 // tick tries again to drop removed messages from the cursors in dropRetryTimers, and discards unused indexes.
@@ -179,7 +171,7 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 	if purged := ledgerSeq(rd.part.lastPurgedSeq); cur.Next() <= purged {
 		until = min(until, purged)
 	}
-	return dueMs >= least && t.spansEnabled() && cur.OpenSpan(until, least)
+	return dueMs >= least && cur.OpenSpan(until, least)
 }
 
 // adoptParcelsAndFireDue makes the reader's due delayed messages deliverable. It first calls adoptParcels, so that

@@ -8,7 +8,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -26,8 +25,6 @@ func newOnceRig(t *testing.T, settings metadata.GroupSettings) *onceRig {
 	r := new(onceRig)
 	r.rig, r.writes = newWriteRig(t)
 	r.app = &fakeClient{rig: r.rig, id: 1000, responses: map[uint64][]byte{}}
-	r.level = feature.PublishOnce.Level
-	r.publishTopics()
 	r.apply(&metadata.GroupDeleted{Group: rigGroup})
 	r.s.OnGroupDeleted(rigGroup)
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})

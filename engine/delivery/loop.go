@@ -184,8 +184,8 @@ func newLoop(s *Service, journal int) *Loop {
 	d.delayScheduler = delayScheduler{
 		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDIssuer: &d.deliveryIDIssuer,
 		scanner: &d.delayedScanner, readerWakeups: &d.readerWakeups,
-		spansEnabled: s.TimerStoreEnabled, resumeReader: (*groupReader).onSpanRead,
-		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
+		resumeReader: (*groupReader).onSpanRead,
+		indexes:      dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.lagSampler, d.ageFinder = newLagSampler(d), newAgeFinder(d)

@@ -4,12 +4,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// applyNack fails a delivery as the NACK requests. It keeps the error text only if the feature level allows that.
-func (rd *groupReader) applyNack(m *protocol.Nack, level feature.Level, now time.Duration) (v ledger.Verdict) {
+// applyNack fails a delivery as the NACK requests.
+func (rd *groupReader) applyNack(m *protocol.Nack, now time.Duration) (v ledger.Verdict) {
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
 	if m.Flags&protocol.NackFlagLost != 0 {
 		v = rd.cur.Lose(seq, id, m.OwnershipEpoch, m.Reason == protocol.NackRetryNow, now)
@@ -19,7 +18,7 @@ func (rd *groupReader) applyNack(m *protocol.Nack, level feature.Level, now time
 		rejected, soon := m.Reason == protocol.NackReject, m.Reason == protocol.NackRetryNow
 		v = rd.cur.Nack(seq, id, m.OwnershipEpoch, rejected, soon, now)
 	}
-	if v == ledger.Settling && m.Error != "" && level >= feature.ErrorTexts.Level {
+	if v == ledger.Settling && m.Error != "" {
 		rd.cur.Explain(protocol.CleanNackError(m.Error))
 	}
 	return v

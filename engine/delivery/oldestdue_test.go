@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -95,17 +94,13 @@ func TestRunning_ListsTheLeasesInPages(t *testing.T) {
 	}
 }
 
-func TestRetries_TheOperatorsMarkNeedsItsLevelAndSurvivesARestart(t *testing.T) {
-	for level, want := range map[feature.Level]bool{feature.RetryNow.Level: false, feature.OperatorMarks.Level: true} {
-		r := newOperatorRig(t)
-		r.level = level
-		r.publishTopics()
-		r.ask(protocol.RetriesDeadLetter, 1, 0)
-		r.round()
-		r.restart()
-		text, givenUp := ledger.FailureDetails(r.s.groups.reader(jobsGroup, 0, 0).cur, 1)
-		if string(text) != "declined" || givenUp != want {
-			t.Errorf("at level %d: %q, given up %t", level, text, givenUp)
-		}
+func TestRetries_TheOperatorsMarkSurvivesARestart(t *testing.T) {
+	r := newOperatorRig(t)
+	r.ask(protocol.RetriesDeadLetter, 1, 0)
+	r.round()
+	r.restart()
+	text, givenUp := ledger.FailureDetails(r.s.groups.reader(jobsGroup, 0, 0).cur, 1)
+	if string(text) != "declined" || !givenUp {
+		t.Errorf("%q, given up %t", text, givenUp)
 	}
 }

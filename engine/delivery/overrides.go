@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -96,9 +95,6 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 
 // checkOverridable returns why the readers' retries cannot be overridden now, or nil.
 func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal {
-	if err := q.service.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
-		return port.NewRefusal(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
-	}
 	for _, rd := range readers {
 		if refusal := rd.loop.tableWriter.Unwritable(); refusal != nil {
 			return refusal
@@ -243,9 +239,7 @@ func (q *retriesRequest) retryOrDeadLetter(rd *groupReader, seq ledger.Sequence)
 		return
 	}
 	ledger.OverridesOf(rd.cur).Reject(seq)
-	if q.service.cfg.Topics.FeatureLevel() >= feature.OperatorMarks.Level {
-		ledger.MarkGivenUp(rd.cur, seq)
-	}
+	ledger.MarkGivenUp(rd.cur, seq)
 	if len(q.awaitedLetters) < maxAwaitedDeadLetters {
 		q.awaitedLetters = append(q.awaitedLetters, pendingResponse{nackedReader: rd, nackedSeq: seq})
 	}

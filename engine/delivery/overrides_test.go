@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,8 +26,6 @@ func keyedForAnHour() metadata.GroupSettings {
 
 func newOperatorRig(t *testing.T) *operatorRig {
 	r := &operatorRig{rig: newJobsRig(t, 1, keyedForAnHour())}
-	r.level = feature.RetryNow.Level
-	r.publishTopics()
 	r.operator = &fakeClient{rig: r.rig, id: 1000, responses: map[uint64][]byte{}}
 	r.w = r.workers(1, 16)[0]
 	for _, key := range []string{"a", "b", "a"} {
@@ -178,8 +175,6 @@ func TestRetries_OnlyForceTakesAJobThatAnEarlierLeaderMayHaveDelivered(t *testin
 		settings := metadata.GroupSettings{Shared: members > 0, Lease: time.Hour, MaxAttempts: 5,
 			Retry: metadata.RetryList, Delays: []time.Duration{time.Hour}}
 		r := &operatorRig{rig: newJobsRig(t, 1, settings)}
-		r.level = feature.RetryNow.Level
-		r.publishTopics()
 		r.operator = &fakeClient{rig: r.rig, id: 1000, responses: map[uint64][]byte{}}
 		r.w = r.members(members, 16)[0]
 		r.publishN(0, 3, 1)
@@ -235,9 +230,4 @@ func TestRetries_RefusesWhatItCannotDoSafely(t *testing.T) {
 	r.s.RefuseCommitWaiters(protocol.CodeQuorumLost, "")
 	r.operator.wantResponse(req, protocol.CodeQuorumLost)
 	r.settle(0)
-
-	r.level--
-	r.publishTopics()
-	r.operator.wantResponse(r.ask(protocol.RetriesRetry, 0, allWaiting), protocol.CodeFeatureNotEnabled)
-	r.do(protocol.RetriesList, 0, 0)
 }

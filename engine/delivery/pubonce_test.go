@@ -147,11 +147,6 @@ func TestPubOnce_ARefusedRequestStoresNothing(t *testing.T) {
 		change(m)
 		r.app.wantResponse(r.ask(m), want)
 	}
-	for r.level--; r.level > 0; r.level-- {
-		r.publishTopics()
-		r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeFeatureNotEnabled)
-		r.app.wantResponse(r.askCancel("", 1), protocol.CodeFeatureNotEnabled)
-	}
 	if len(r.writes.queued) > 0 {
 		t.Error("something was written")
 	}

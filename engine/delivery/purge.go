@@ -6,7 +6,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/timerstore"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -30,9 +29,6 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 		b.Before = min(b.Before, uint64(p.firstUnpurgeableSeq()))
 		before := wal.Sequence(b.Before)
 		if p.compactionState != nil {
-			if err := s.checkCompactedBound(p, before); err != nil {
-				return nil, 0, err
-			}
 			messages += p.compactionState.CountSurvivorsBefore(before)
 		}
 		for _, pc := range p.parcels.Between(0, p.First) {
@@ -44,20 +40,6 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 		messages += uint64(before - min(max(p.First, 1), before))
 	}
 	return parts, messages, nil
-}
-
-// checkCompactedBound refuses a purge that would remove only some of the messages that compaction has kept, unless the
-// feature level allows it. At a lower level an earlier release may still open the data, and would serve the purged
-// messages again.
-func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
-	if before >= p.First || before <= p.compactionState.NextSurvivorSeq(max(p.RemovedBefore, 1)) {
-		return nil
-	}
-	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {
-		return fmt.Errorf("partition %d is compacted up to sequence %d, and cannot be purged to a lower bound: %w",
-			p.id, p.First, err)
-	}
-	return nil
 }
 
 // FirstRetainedSeq returns the first sequence of a partition that retention and purges have not removed. It ignores

@@ -66,7 +66,7 @@ func (d *Loop) sendByReference(
 		return creditAmount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.firstUnleasedSeq || !d.mayReferToFollower(con, rd.group):
+	case seq != f.firstUnleasedSeq || !mayReferToFollower(con, rd.group):
 		// The referral ends if the cursor was moved, or if the group's settings no longer allow it.
 		d.endReferral(rd, referralCooldown)
 	case f.prefetchedRanges.Len() > 0:
@@ -92,7 +92,7 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) ||
 		wal.Sequence(seq) < rd.part.firstSeqAfterPendingTrim() ||
-		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.service.state.FrozenReason != "" ||
+		!mayReferToFollower(con, g) || g.workQueue != nil || d.service.state.FrozenReason != "" ||
 		(f != nil && d.monotonicNow < f.cooldownUntil) ||
 		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.service.cfg.Replica.OffloadBytes) ||
 		rd.part.MayHaveGapFrom(wal.Sequence(seq)) {

@@ -183,7 +183,7 @@ func (d *Loop) onNack(r *Request) {
 	verdict := ledger.StaleOwner
 	switch {
 	case !rd.authorizeAndSelectConsumer(con):
-	case detach && d.leaseSaver.canSaveLeasesOf(rd):
+	case detach && rd.group.savesLeases():
 		verdict = d.leaseSaver.detachLeaseFromMember(rd, m)
 	case detach:
 		verdict = d.advisoryLeaseSaver.detach(rd, m)
@@ -195,7 +195,7 @@ func (d *Loop) onNack(r *Request) {
 			d.wakeNextMember(q)
 		}
 	default:
-		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.leaseNow)
+		verdict = rd.applyNack(m, d.leaseNow)
 	}
 	if rd.latencySample.seq == ledger.Sequence(m.Sequence) {
 		rd.latencySample = latencySample{}

@@ -145,7 +145,7 @@ func (s *Service) finishResetScans() {
 
 // applyReset starts to move the cursors, or responds at once to a dry run or a failed reset.
 func (s *Service) applyReset(rs *groupReset) {
-	kept := make([]ledger.Kept, len(rs.readers))
+	kept := make([][]ledger.Span, len(rs.readers))
 	if rs.delayScan != nil {
 		kept, rs.err = rs.delayScan.collectResults(rs.positions)
 	}
@@ -178,7 +178,7 @@ func (s *Service) onResetTimeLookup(rs *groupReset, i int, o logread.Outcome) {
 }
 
 // moveCursors queues the moves of all cursors.
-func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
+func (s *Service) moveCursors(rs *groupReset, kept [][]ledger.Span) {
 	for i, rd := range rs.readers {
 		rd.loop.deadLetterWriter.Abandon(&rd.deadLetters)
 		rd.releaseColdReads()

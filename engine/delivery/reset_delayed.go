@@ -50,9 +50,9 @@ type resetPartitionScan struct {
 	nextOnLoop    *resetPartitionScan // the partition that the same loop scans next, or nil
 	retryCount    int
 
-	// Spans of kept messages end at multiples of spanAlignment. It is 0 if the feature level does not allow spans.
+	// Spans of kept messages end at multiples of spanAlignment.
 	spanAlignment          ledger.Sequence
-	keptDelayed            ledger.Kept
+	keptSpans              []ledger.Span
 	unfinishedDelayedCount uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
 	// newest span began. That span may grow only while all its messages are due later. A span covers every delayed
@@ -90,11 +90,9 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 		if p.first > p.last {
 			continue
 		}
-		if s.TimerStoreEnabled() {
-			p.spanAlignment = rd.loop.delayScheduler.limits.spanAlignment
-			for p.spanAlignment < ledger.MaxSpanWidth && (p.last-p.first)/p.spanAlignment > ledger.MaxKeptParts/4 {
-				p.spanAlignment *= 2
-			}
+		p.spanAlignment = rd.loop.delayScheduler.limits.spanAlignment
+		for p.spanAlignment < ledger.MaxSpanWidth && (p.last-p.first)/p.spanAlignment > ledger.MaxKeptParts/4 {
+			p.spanAlignment *= 2
 		}
 		p.nextOnLoop, heads[rd.part.journal] = heads[rd.part.journal], p
 		v.partitionScans = append(v.partitionScans, p)
@@ -165,11 +163,8 @@ func (p *resetPartitionScan) visitRecord(rec *wal.Record) bool {
 			p.latestUnkeptDueMs = max(p.latestUnkeptDueMs, due)
 			continue
 		}
-		switch p.unfinishedDelayedCount++; {
-		case !p.keepDelayed:
-		case p.spanAlignment == 0:
-			p.err = p.addToRange(seq)
-		default:
+		p.unfinishedDelayedCount++
+		if p.keepDelayed {
 			p.err = p.addToSpan(seq, rec.TimestampMs, due)
 		}
 		if p.err != nil {
@@ -179,40 +174,26 @@ func (p *resetPartitionScan) visitRecord(rec *wal.Record) bool {
 	return true
 }
 
-func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
-	ranges := p.keptDelayed.Ranges
-	if n := len(ranges); n > 0 && ranges[n-1].Last+1 == seq {
-		ranges[n-1].Last = seq
-	} else {
-		p.keptDelayed.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
-	}
-	if len(p.keptDelayed.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayedCount > ledger.MaxDeferred {
-		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
-			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
-	}
-	return nil
-}
-
 // addToSpan adds a delayed message that the reset keeps to the newest span (ledger.Span). It begins a new span if
 // extending that one would also cover a message that is not kept.
 func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
 	// A span must lie wholly in parcels or wholly in segments; see dueIndexRange.fromParcel.
 	inParcel := seq < ledgerSeq(p.rd.part.First)
-	if n := len(p.keptDelayed.Spans); n > 0 {
-		s := &p.keptDelayed.Spans[n-1]
+	if n := len(p.keptSpans); n > 0 {
+		s := &p.keptSpans[n-1]
 		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.latestUnkeptDueMs < min(s.Next.DueMs(), dueMs) {
 			s.Add(seq, seq, storedMs, dueMs)
 			return nil
 		}
 	}
-	if len(p.keptDelayed.Spans) == ledger.MaxKeptParts {
+	if len(p.keptSpans) == ledger.MaxKeptParts {
 		return fmt.Errorf("partition %d has delayed messages in more than %d ranges, which a reset cannot keep: "+
 			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropDelayedHint,
 			protocol.CodeGroupExistsMismatch)
 	}
 	s := ledger.NewSpan(seq, seq, storedMs, dueMs)
 	s.Adopted, p.latestUnkeptDueMs = inParcel, 0
-	p.keptDelayed.Spans = append(p.keptDelayed.Spans, s)
+	p.keptSpans = append(p.keptSpans, s)
 	return nil
 }
 
@@ -229,15 +210,15 @@ func (v *resetScan) finished() bool {
 
 // collectResults writes the numbers of kept or dropped delayed messages into positions. It returns the delayed messages
 // that each cursor has to keep.
-func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
-	kept := make([]ledger.Kept, len(positions))
+func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([][]ledger.Span, error) {
+	kept := make([][]ledger.Span, len(positions))
 	for _, p := range v.partitionScans {
 		pos := &positions[p.positionIndex]
 		switch _, refusal := protocol.CodeOf(p.err); {
 		case !v.keepDelayed:
 			pos.DroppedDelayed, pos.Uncounted = p.unfinishedDelayedCount, p.err != nil
 		case p.err == nil:
-			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayedCount, p.keptDelayed
+			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayedCount, p.keptSpans
 		case refusal:
 			return nil, p.err
 		default:

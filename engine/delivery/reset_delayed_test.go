@@ -7,16 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-func newTimerRigAt(t testing.TB, level feature.Level) *timerRig {
-	r := newTimerRig(t)
-	r.level = level
-	r.crash()
-	return r
-}
 
 // resetCounting resets the first group, which may take reads and pauses.
 func (r *timerRig) resetCounting(to protocol.Reset) (got protocol.ResetPosition, err error) {
@@ -83,41 +76,39 @@ func (r *timerRig) drain() {
 }
 
 func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
-	for _, level := range []feature.Level{feature.Base, feature.Newest} {
-		for _, history := range []string{"reached", "not reached", "restarted", "checkpointed", "due meanwhile"} {
-			t.Run(fmt.Sprint("level ", level, ", ", history), func(t *testing.T) {
-				r := newTimerRigAt(t, level)
-				if history == "not reached" {
-					r.s.groups[rigGroup].paused = true
-				}
-				for i := range 100 {
-					r.publish(time.Duration(i%3) * time.Hour)
-				}
-				r.advanceTime(time.Minute)
-				since := r.wallMs
-				r.publish(0)
-				r.consume()
-				r.commit()
+	for _, history := range []string{"reached", "not reached", "restarted", "checkpointed", "due meanwhile"} {
+		t.Run(history, func(t *testing.T) {
+			r := newTimerRig(t)
+			if history == "not reached" {
 				r.s.groups[rigGroup].paused = true
-				if history == "due meanwhile" {
-					r.advanceTime(90 * time.Minute)
-				}
-				if kept := r.replay(protocol.Reset{To: protocol.ResetTime, Value: since}, since); kept != 66 {
-					t.Fatalf("%d messages are kept, want 66", kept)
-				}
-				if history == "checkpointed" {
-					r.d.saveCursorCheckpoint(r.d.ledger)
-				}
-				if history == "restarted" || history == "checkpointed" {
-					r.crash()
-				}
-				r.s.OnGroupConfigured(rigGroup) // resumes it
-				r.turn()
-				r.completeReads()
-				r.consume()
-				r.drain()
-			})
-		}
+			}
+			for i := range 100 {
+				r.publish(time.Duration(i%3) * time.Hour)
+			}
+			r.advanceTime(time.Minute)
+			since := r.wallMs
+			r.publish(0)
+			r.consume()
+			r.commit()
+			r.s.groups[rigGroup].paused = true
+			if history == "due meanwhile" {
+				r.advanceTime(90 * time.Minute)
+			}
+			if kept := r.replay(protocol.Reset{To: protocol.ResetTime, Value: since}, since); kept != 66 {
+				t.Fatalf("%d messages are kept, want 66", kept)
+			}
+			if history == "checkpointed" {
+				r.d.saveCursorCheckpoint(r.d.ledger)
+			}
+			if history == "restarted" || history == "checkpointed" {
+				r.crash()
+			}
+			r.s.OnGroupConfigured(rigGroup) // resumes it
+			r.turn()
+			r.completeReads()
+			r.consume()
+			r.drain()
+		})
 	}
 }
 
@@ -178,17 +169,14 @@ func TestReset_UnreadableMessagesStopAReplayButNotASkip(t *testing.T) {
 }
 
 func TestReset_RefusesToKeepMoreThanFitsARecord(t *testing.T) {
-	r := newTimerRigAt(t, feature.Base)
+	const spans = ledger.MaxKeptParts + 1
+	r := newTimerRig(t)
 	r.s.groups[rigGroup].paused = true
-	for range 2049 {
+	for range spans {
 		r.publish(time.Hour)
 		r.publish(0)
 	}
-	to := protocol.Reset{To: protocol.ResetSequence, Value: 2 * 2049}
-	if _, err := r.resetCounting(to); !errors.Is(err, protocol.CodeFeatureNotEnabled) || r.stats().Lag != 2*2049 {
-		t.Fatalf("got %v and %+v", err, r.stats())
-	}
-	to.Value -= 2
+	to := protocol.Reset{To: protocol.ResetSequence, Value: 2 * spans}
 	r.replay(to, 0)
 	r.wantSums()
 }

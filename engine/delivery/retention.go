@@ -45,7 +45,7 @@ func (s *Service) OldestNeededSeqs(t *metadata.Topic, unread bool) []wal.Sequenc
 // oldestNeededSeq returns the oldest message that has to stay in the partition for a reader. Delayed messages do not
 // count if they can be copied into parcels.
 func (s *Service) oldestNeededSeq(rd *groupReader) wal.Sequence {
-	if !s.TimerStoreEnabled() || rd.part.compactionState != nil {
+	if rd.part.compactionState != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
 	rd.adoptParcels()

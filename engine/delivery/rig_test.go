@@ -34,7 +34,6 @@ type rig struct {
 	opts         Config
 	s            *Service
 	d            *Loop
-	level        feature.Level
 	trouble      string
 	meta         *metadata.State
 	pool         *ring.Pool
@@ -118,7 +117,7 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 	r := &rig{
 		t: t, now: time.Second, wallMs: 1_700_000_000_000, epoch: rigEpoch,
 		pool: ring.NewPool(1 << 30), journal: &fakeJournal{}, store: &fakeStore{records: map[uint16][]wal.Record{}, letters: map[uint16][]wal.Record{}},
-		meta: metadata.NewState(), level: keyedTablesFeatureLevel,
+		meta: metadata.NewState(),
 	}
 	r.opts = Config{
 		Host: r, Journals: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), JournalOf: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},
@@ -156,9 +155,7 @@ func (r *rig) start() {
 // publishTopics publishes the rig's metadata, after changes that only the registry sees, at the rig's feature level.
 func (r *rig) publishTopics(changes ...metadata.Mutation) {
 	meta, err := metadata.DecodeSnapshot(r.meta.AppendSnapshot(nil))
-	if r.level > 1 {
-		changes = append(changes, &metadata.FeatureLevel{Level: uint16(r.level)})
-	}
+	changes = append(changes, &metadata.FeatureLevel{Level: uint16(feature.Oldest)})
 	for _, m := range changes {
 		if err == nil {
 			err = meta.Apply(meta.MutationID()+1, uint32(r.epoch), m)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -52,11 +51,6 @@ func (s *Service) isStoppingOrHandingOver() bool {
 	return s.stopping.Load() || s.cfg.Replica.isHandingOver()
 }
 
-// canSaveLeasesOf reports whether a reader's leases can be saved.
-func (k leaseSaver) canSaveLeasesOf(rd *groupReader) bool {
-	return rd.group.savesLeases() && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
-}
-
 // graceOf returns how long a member's saved leases may wait for it after the next start, or 0 if it cannot resume them.
 //
 // A member that does not reconnect to a restarted broker within rejoinTimeout is removed, and can resume nothing. Go
@@ -81,7 +75,7 @@ func (k leaseSaver) saveAll(done func(error)) {
 	d, saved := k.loop, k.loop.advisoryLeaseSaver.saveAll()
 	for _, cur := range d.ledger.stateMachine.Cursors() {
 		d.service.noteProgressOf(d)
-		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) &&
+		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && rd.group.savesLeases() &&
 			d.service.state.servesConsumers() {
 			saved += k.savedLeasesOf(rd).SaveAllWithGrace(func(member uint64) time.Duration {
 				return k.graceOf(rd.group, member)
@@ -109,7 +103,7 @@ func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) 
 	if !k.loop.service.isStoppingOrHandingOver() {
 		return ledger.Renewed
 	}
-	if !k.canSaveLeasesOf(rd) {
+	if !rd.group.savesLeases() {
 		return k.loop.advisoryLeaseSaver.saveRenewed(rd, seq)
 	}
 	member, _ := rd.cur.Holder(seq)
@@ -170,7 +164,7 @@ func (k leaseSaver) settleOwnerlessLease(rd *groupReader, m *protocol.Settle) le
 	switch m.Action {
 	case protocol.SettleNack:
 		nack.Reason, nack.DelayMs, nack.Error = m.Reason, m.TimeMs, m.Error
-		return rd.applyNack(&nack, k.loop.topics.FeatureLevel(), k.loop.leaseNow)
+		return rd.applyNack(&nack, k.loop.leaseNow)
 	case protocol.SettleExtend:
 		nack.LeaseMs, nack.Token = m.TimeMs, m.Token
 		return k.detachLeaseFromMember(rd, &nack)

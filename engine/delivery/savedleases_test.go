@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,10 +26,8 @@ type busyRig struct {
 	job  protocol.Msg
 }
 
-func newBusyRig(t *testing.T, level feature.Level) *busyRig {
+func newBusyRig(t *testing.T) *busyRig {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, Ordered: true, Lease: jobLease})
-	r.level = level
-	r.publishTopics()
 	r.publishKey("a")
 	r.publishKey("a")
 	w := r.workers(1, 1)[0]
@@ -94,7 +91,7 @@ func (r *busyRig) wantRows(want int) {
 }
 
 func TestSavedLease_EndsOnTimeHoweverOftenTheBrokerRestarts(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	for _, checkpoint := range []bool{false, true, false} {
 		r.stop()
 		if checkpoint {
@@ -118,7 +115,7 @@ func TestSavedLease_WaitsOnlyAsLongAsItsMemberMayResumeIt(t *testing.T) {
 		"a member of a cluster":       {leases: true, clustered: true, wait: jobLease - 20*time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newBusyRig(t, feature.Newest)
+			r := newBusyRig(t)
 			sub := r.busy.sub
 			sub.WantsLeaseFrames, sub.MaySkipHeartbeats, sub.HostedByGateway = c.leases, c.silent, c.hosted
 			if c.clustered {
@@ -135,8 +132,6 @@ func TestSavedLease_WaitsOnlyAsLongAsItsMemberMayResumeIt(t *testing.T) {
 // newLimitedRig is newBusyRig for a queue without order, which may have one job in flight.
 func newLimitedRig(t *testing.T) *busyRig {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxInFlight: 1, Lease: jobLease})
-	r.level = feature.Newest
-	r.publishTopics()
 	r.publishN(0, 2, 1)
 	w := r.workers(1, 1)[0]
 	w.sub.WantsLeaseFrames = true
@@ -189,7 +184,7 @@ func TestSavedLease_LosesItsSlotInAPurge(t *testing.T) {
 }
 
 func TestSavedLease_IncludesARenewalDuringTheStop(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	r.settle(jobLease / 2)
 	r.stop()
 	r.busy.ack(&r.job, protocol.AckFlagProgress)
@@ -199,7 +194,7 @@ func TestSavedLease_IncludesARenewalDuringTheStop(t *testing.T) {
 }
 
 func TestSavedLease_IsResumedOnlyByItsMember(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	other := r.workers(1, 0)[0]
 	r.apply(&metadata.MemberJoined{Group: jobsGroup, Member: other.sub.Member, MembershipEpoch: 2})
 	r.stop()
@@ -219,7 +214,7 @@ func TestSavedLease_IsResumedOnlyByItsMember(t *testing.T) {
 }
 
 func TestSavedLease_EndsWhenItsMemberIsBackWithoutIt(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	r.stop()
 	r.restart()
 	r.s.OpenSub(r.busy.sub)
@@ -227,24 +222,13 @@ func TestSavedLease_EndsWhenItsMemberIsBackWithoutIt(t *testing.T) {
 }
 
 func TestSavedLease_EndsWithItsGroup(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	r.stop()
 	r.wantRows(1)
 	r.restart()
 	r.s.OnGroupDeleted(jobsGroup)
 	r.settle(0)
 	r.wantRows(0)
-}
-
-func TestSavedLease_NeedsItsFeatureLevel(t *testing.T) {
-	r := newBusyRig(t, feature.SavedLeases.Level-1)
-	r.stop()
-	r.wantRows(0)
-
-	r = newBusyRig(t, feature.SavedLeases.Level-1)
-	r.detach(time.Hour, jobToken)
-	r.wantRows(0)
-	r.wantNext(0, 1, 1)
 }
 
 func TestDetachedLease_IsSettledWithItsToken(t *testing.T) {
@@ -261,7 +245,7 @@ func TestDetachedLease_IsSettledWithItsToken(t *testing.T) {
 	} {
 		for _, crash := range []string{"never", "before", "after"} {
 			t.Run(fmt.Sprint(name, ", crash ", crash), func(t *testing.T) {
-				r, request := newBusyRig(t, feature.Newest), c.request
+				r, request := newBusyRig(t), c.request
 				r.detach(10*time.Minute, jobToken)
 				if crash == "before" {
 					r.restart()
@@ -283,7 +267,7 @@ func TestDetachedLease_IsSettledWithItsToken(t *testing.T) {
 
 func TestSavedLeases_MayNeedSeveralRecords(t *testing.T) {
 	const keys = 5000
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	for key := range keys {
 		r.publishKey(fmt.Sprint(key))
 	}
@@ -307,7 +291,7 @@ func (r *busyRig) setFenced(on bool) {
 }
 
 func TestSavedLease_OutlastsAWorkerThatLeavesTheFencedBroker(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	r.setFenced(true)
 	saved := false
 	r.s.SaveLeasesAtFence(func(err error) { saved = err == nil })
@@ -325,7 +309,7 @@ func TestSavedLease_OutlastsAWorkerThatLeavesTheFencedBroker(t *testing.T) {
 }
 
 func TestSavedLease_DeliveryContinuesWhenTheFenceIsLifted(t *testing.T) {
-	r := newBusyRig(t, feature.Newest)
+	r := newBusyRig(t)
 	r.setFenced(true)
 	r.s.SaveLeasesAtFence(func(error) {})
 	r.publishKey("b")

@@ -269,8 +269,7 @@ func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Dura
 		return true
 	}
 	d.warnTooManyDelayed(rd)
-	// Wake the reader later even if the cursor stays full. The message may become due first, and a new feature level
-	// may lift the limit.
+	// Wake the reader later even if the cursor stays full. The message may become due first.
 	d.delayScheduler.wakeAfter(rd, min(left, maxSpanWait))
 	d.releaseReadBuffers(rd)
 	return false

@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/jobs"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -133,11 +132,10 @@ func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 }
 
 // mayReferToFollower reports whether a consumer may fetch messages from a follower, without the leader reading them. Only
-// the leader can filter messages that were redriven for a single group. So once the feature level allows those, the
-// client must have promised to leave redriven messages to the leader.
-func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
-	return !g.needsRecordsInMemory() &&
-		(con.sub.ReferralsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+// the leader can filter messages that were redriven for a single group. So the client must have promised to leave
+// redriven messages to the leader.
+func mayReferToFollower(con *consumer, g *groupDelivery) bool {
+	return !g.needsRecordsInMemory() && con.sub.ReferralsSkipRedriven
 }
 
 // skipRedrivenOnArrival handles a newly committed record that was redriven for one group. Every other group whose

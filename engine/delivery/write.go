@@ -7,13 +7,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
-
-// keyedTablesFeatureLevel is the feature level from which keyed tables may be written.
-const keyedTablesFeatureLevel feature.Level = 2
 
 // Table returns one of the key-value tables that the loop's ledger stores. Call it in the loop's turn or during a
 // pause.
@@ -84,8 +80,6 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 		return port.NewRefusal(protocol.CodeMetadataQuarantined, "")
 	case x.ledger.fatalErr != nil:
 		return port.NewRefusal(protocol.CodeInternal, "")
-	case x.topics.FeatureLevel() < keyedTablesFeatureLevel:
-		return port.NewRefusal(protocol.CodeFeatureNotEnabled, "")
 	}
 	return nil
 }

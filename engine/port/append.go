@@ -23,7 +23,7 @@ type Append struct {
 	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
 	// and always waits for a quorum.
 	Import Import
-	// Flags are added to the flags of the stored record. The cluster's feature level must allow them.
+	// Flags are added to the flags of the stored record.
 	Flags uint16
 	// Durability overrides the topic's durability, unless it is zero.
 	Durability protocol.Durability

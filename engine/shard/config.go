@@ -82,8 +82,8 @@ type Coordinator interface {
 	Lend()
 	Streaming() bool
 
-	// These methods say whether writes are fenced, and report proposals that cannot be stored.
-	Fenced() bool
+	// These methods say whether publishes are allowed, and report proposals that cannot be stored.
+	PublishRefusal() *port.Refusal
 	NoRoom(journal int, text string)
 	Refused(proposal uint64, reason string)
 

@@ -226,8 +226,8 @@ func (s *Shard) publishRefusal() *port.Refusal {
 	if f == nil && s.repl != nil {
 		f = s.repl.role.publishRefusal()
 	}
-	if f == nil && s.coord.Fenced() {
-		return fencedRefusal
+	if f == nil {
+		return s.coord.PublishRefusal()
 	}
 	return f
 }

@@ -53,8 +53,6 @@ type inboxMessage struct {
 // or until this node decides to keep leading.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
-var fencedRefusal = port.NewRefusal(protocol.CodeReadOnlyDegraded, port.FencedText)
-
 const quarantinedText = "this partition's files are damaged and quarantined: " +
 	"see the report beside them in the broker's data directory"
 

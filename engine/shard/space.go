@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -98,12 +96,10 @@ func (d *diskSpace) updateLimits(now time.Duration) {
 		d.volume.logFullness(d, free)
 	}
 	d.journal.HoldGrowth(free < d.bytesPerJournalFile)
-	// Allow run files (see diskSpace.bytesPerRunFile) if there is ample space, the feature level permits them, and no
-	// follower is catching up. They delay writeback, and such a follower needs the segments to extend up to the rounds
-	// that are still in memory.
+	// Allow run files (see diskSpace.bytesPerRunFile) if there is ample space and no follower is catching up. They
+	// delay writeback, and such a follower needs the segments to extend up to the rounds that are still in memory.
 	d.journal.AllowRunFiles(free >= minFreeRunFiles*d.bytesPerRunFile &&
-		(d.repl == nil || !d.repl.history.hasPin(now)) &&
-		(feature.Level(d.cfg.Coordinator.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
+		(d.repl == nil || !d.repl.history.hasPin(now)))
 }
 
 // lacksRoomForPeer reports whether a peer's messages of the given size must wait for disk space. They may use half of

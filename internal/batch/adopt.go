@@ -20,8 +20,6 @@ var (
 type Limits struct {
 	// KeyLen is the longest key. RawLen is the longest decompressed body, and counts as MaxRawLen if it is above that.
 	KeyLen, RawLen int
-	// ExcessHeaders allows headers beyond MaxHeaders and MaxHeadersLen.
-	ExcessHeaders bool
 }
 
 // Adopted is a batch that Adopt has made, with what it noticed in the messages.
@@ -136,7 +134,7 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 		repeats := bytes.Equal(m.Headers, checked)
 		if !repeats {
 			checked, a.HeadersVary = m.Headers, i > 0
-			found, err = a.checkHeaders(m.Headers, limits)
+			found, err = a.checkHeaders(m.Headers)
 		}
 		if err == nil {
 			err = m.checkSize(found.tag)
@@ -171,16 +169,13 @@ func (h *Header) derive(a *Adopted, limits Limits) (tags tagWriter, err error) {
 }
 
 // checkHeaders checks one message's headers, and notes in a what they have.
-func (a *Adopted) checkHeaders(headers Headers, limits Limits) (headerFindings, error) {
+func (a *Adopted) checkHeaders(headers Headers) (headerFindings, error) {
 	found, err := headers.check(unboundedHeaders)
 	if err != nil {
 		return found, err
 	}
 	a.HasScheduleHeaders = a.HasScheduleHeaders || found.hasScheduleHeader
-	if err := headers.checkLimits(); err != nil {
-		if !limits.ExcessHeaders {
-			return found, fmt.Errorf("%w until feature level 3 is finalized", err)
-		}
+	if headers.checkLimits() != nil {
 		a.HasExcessHeaders = true
 	}
 	return found, nil

@@ -11,12 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func adoptHeaders(headers Headers, allow bool) (value []byte, folded bool, err error) {
+func adoptHeaders(headers Headers) (value []byte, folded bool, err error) {
 	var b Builder
 	b.Add(&Message{Value: []byte("v"), Headers: headers})
 	h, body := b.Body()
 	value = append(make([]byte, HeaderLen), body...)
-	a, err := Adopt(value, crc32.Checksum(body, castagnoli), &h, Limits{ExcessHeaders: allow}, nil)
+	a, err := Adopt(value, crc32.Checksum(body, castagnoli), &h, Limits{}, nil)
 	return a.Batch, a.HasExcessHeaders, err
 }
 
@@ -34,10 +34,7 @@ func TestAdopt_FoldsExcessHeadersReversibly(t *testing.T) {
 		}
 		sent = AppendHeader(sent, TagHeader, []byte("eu"))
 		over := Headers(sent).checkLimits() != nil
-		if _, _, err := adoptHeaders(sent, false); over != errors.Is(err, protocol.CodeBatchTooLarge) {
-			t.Fatalf("seed %d, without excess headers: %v", seed, err)
-		}
-		value, folded, err := adoptHeaders(sent, true)
+		value, folded, err := adoptHeaders(sent)
 		if err != nil || folded != over {
 			t.Fatalf("seed %d: folded %t, %v", seed, folded, err)
 		}
@@ -66,7 +63,7 @@ func TestAdopt_FoldsExcessHeadersReversibly(t *testing.T) {
 
 func TestAdopt_RefusesHeadersThatAreAlreadyFolded(t *testing.T) {
 	folded := Headers(nil).With(nil, "trace", make([]byte, MaxHeadersLen)).fold()
-	if _, _, err := adoptHeaders(folded, true); !errors.Is(err, protocol.CodeBadBatch) {
+	if _, _, err := adoptHeaders(folded); !errors.Is(err, protocol.CodeBadBatch) {
 		t.Errorf("got %v", err)
 	}
 	for cut := 2; cut < 12; cut++ {

@@ -12,8 +12,10 @@ import (
 type Level uint16
 
 const (
-	// Base holds every format of the first release, delays and retention included.
+	// Base is the level of data that names none: that of the first release, and a new metadata log.
 	Base Level = 1
+	// Oldest is the lowest level at which a broker serves. Older data is raised to it when it is opened.
+	Oldest Level = 6
 	// Newest is the highest level that this binary reads and writes.
 	Newest Level = 7
 )

@@ -40,13 +40,10 @@ func (m *Machine) End(c Caller, commit bool, beforeOffsetWrite OffsetWriteHook, 
 // producer's epoch, so that no delayed request of this transaction can affect the next. done receives the producer id
 // and epoch for the next transaction. freshID is the producer id to use if the epochs are used up. An abort succeeds
 // without an open transaction, because the producer may not know whether its first request has arrived.
-//
-// If the Host does not allow version 2, EndV2 behaves like End. done then receives NoProducer, and the producer keeps
-// its epoch and sequences.
 func (m *Machine) EndV2(
 	c Caller, commit bool, freshID int64, beforeOffsetWrite OffsetWriteHook, done func(Producer, Code),
 ) {
-	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
+	if mutant.Is("kafka-tx-epoch-kept") {
 		m.End(c, commit, beforeOffsetWrite, adaptProducerCallback(NoProducer, done))
 		return
 	}

@@ -9,7 +9,6 @@ func withV2(t *testing.T, test func(r *rig, c Caller, commit bool)) {
 			c := r.producer("a")
 			r.setEpoch(&c, epoch)
 			r.begin(c)
-			r.v2 = true
 			test(r, c, commit)
 		})
 	}

@@ -65,9 +65,6 @@ type Host interface {
 	// AgingMs returns the current time, in Unix milliseconds, for deciding whether data has expired. The parameter kept
 	// is the data's retention period. The result is WallMs minus the clock jumps that would expire such data early.
 	AgingMs(kept time.Duration) uint64
-	// AllowsV2 reports whether the feature level allows version 2 of the transaction protocol and of the row format.
-	// Once true, it stays true.
-	AllowsV2() bool
 	// Write stores w after the writes of earlier calls.
 	Write(w Write)
 	// OpenRanges opens a range in each of the partitions, which lets the transaction append to them. A range that is

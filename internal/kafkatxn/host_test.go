@@ -19,7 +19,6 @@ type rig struct {
 	// wallOffset moves the wall clock alone.
 	wallOffset time.Duration
 	nextID     int64
-	v2         bool
 	queue      []func(refusal error)
 
 	// These survive a failover.
@@ -55,8 +54,6 @@ func (r *rig) Now() time.Duration           { return r.now }
 func (r *rig) AgingMs(time.Duration) uint64 { return r.WallMs() }
 func (r *rig) WallMs() uint64               { return uint64((r.now + r.wallOffset).Milliseconds()) }
 
-func (r *rig) AllowsV2() bool { return r.v2 }
-
 func (r *rig) Write(w Write) {
 	r.queue = append(r.queue, func(refusal error) {
 		if refusal != nil {
@@ -64,11 +61,6 @@ func (r *rig) Write(w Write) {
 			return
 		}
 		r.writes++
-		for _, row := range w.IDRows {
-			if !r.v2 && row.Value != nil && row.Value[0] != 1 {
-				r.Fatalf("%s is written in version %d before the feature level allows it", row.Key, row.Value[0])
-			}
-		}
 		put(r.table, w.IDRows)
 		put(r.offsets, w.Offsets)
 		if w.EndedTxn != nil {

@@ -191,7 +191,6 @@ func (m *Machine) storeRecord(e *idEntry, next idRecord, w Write, done func(Code
 // addRecordToWrite returns w extended to store `next` as the record of e, on which the caller has begun a change. The
 // write's callbacks apply the record, end the change and call done.
 func (m *Machine) addRecordToWrite(w Write, e *idEntry, next idRecord, done func(Code)) Write {
-	next.usesFormatV2 = next.usesFormatV2 || m.host.AllowsV2()
 	finish := func(code Code) {
 		m.endChange(e)
 		done(code)

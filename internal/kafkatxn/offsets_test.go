@@ -29,7 +29,6 @@ func TestOffsets_TheLaterRequestStands(t *testing.T) {
 		value string
 	}
 	r, random := newRig(t), rand.New(rand.NewPCG(1, 2))
-	r.v2 = true
 	callers := []Caller{r.producer("a"), r.producer("b"), r.producer("c")}
 	staged := map[string]change{}
 	var want change

@@ -26,6 +26,7 @@ type client struct {
 
 type world struct {
 	*rig
+	v2       bool // the clients use version 2 of the protocol
 	random   *rand.Rand
 	clients  []*client
 	attempts []*attempt
@@ -74,9 +75,12 @@ func (w *world) act(c *client) {
 	case 2:
 		c.result = w.start(w.stage(c.Caller, c.name, "v"))
 	default:
-		if caller, commit := c.Caller, c.commit; w.v2 {
-			w.delayed = append(w.delayed, func() { w.start(w.endV2(new(caller), commit)) })
+		if !w.v2 {
+			c.result = w.start(w.end(c.Caller, c.commit))
+			return
 		}
+		caller, commit := c.Caller, c.commit
+		w.delayed = append(w.delayed, func() { w.start(w.endV2(new(caller), commit)) })
 		c.result = w.start(w.endV2(&c.Caller, c.commit))
 	}
 }

@@ -14,8 +14,7 @@ import (
 //
 // owner, key and value each begin with their length as a u32. Version 1 has neither order nor flagEpochRaised.
 type idRecord struct {
-	usesFormatV2 bool
-	producer     Producer
+	producer Producer
 	// previousProducer is the producer id and epoch that the client had before the current ones. It is kept so that a
 	// client that still uses it can be told the current ones. It is set if the client requested a new epoch itself, or
 	// if the epoch was raised when its transaction ended. Otherwise it is NoProducer.
@@ -87,10 +86,7 @@ func stagedBytes(rows []stagedOffset) (n int) {
 func (r *idRecord) encode() []byte {
 	size := recordHeaderLen + lengthPrefixBytes + len(r.ownerUser) + stagedBytes(r.stagedOffsets) +
 		stageOrderBytes*len(r.stagedOffsets)
-	b := append(make([]byte, 0, size), 1)
-	if r.usesFormatV2 {
-		b[0] = 2
-	}
+	b := append(make([]byte, 0, size), 2)
 	for _, p := range [...]Producer{r.producer, r.previousProducer} {
 		b = bigEndian.AppendUint16(bigEndian.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
 	}
@@ -105,9 +101,8 @@ func (r *idRecord) encode() []byte {
 	}
 	b = appendLengthPrefixed(b, r.ownerUser)
 	for _, row := range r.stagedOffsets {
-		if b = appendLengthPrefixed(appendLengthPrefixed(b, row.Key), row.Value); r.usesFormatV2 {
-			b = bigEndian.AppendUint64(b, row.stageOrder)
-		}
+		b = appendLengthPrefixed(appendLengthPrefixed(b, row.Key), row.Value)
+		b = bigEndian.AppendUint64(b, row.stageOrder)
 	}
 	return b
 }
@@ -144,7 +139,6 @@ func decodeRecord(value []byte) (idRecord, error) {
 		txnStartOrChangeMs: bigEndian.Uint64(value[25:]), lastEndedTxnNumber: bigEndian.Uint64(value[33:]),
 		lastOutcome: State(value[41]), txnOpen: value[42]&flagTxnOpen != 0,
 		epochRaisedByEnd: value[42]&flagEpochRaised != 0,
-		usesFormatV2:     value[0] == 2,
 	}
 	owner, rest, ok := cutLengthPrefixed(value[recordHeaderLen:])
 	for r.ownerUser = string(owner); ok && len(rest) > 0; {
@@ -152,7 +146,7 @@ func decodeRecord(value []byte) (idRecord, error) {
 		key, rest, _ = cutLengthPrefixed(rest)
 		offset, rest, ok = cutLengthPrefixed(rest)
 		o := stagedOffset{Row: Row{string(key), offset}}
-		if r.usesFormatV2 {
+		if hasOrder := value[0] == 2; hasOrder {
 			if ok = len(rest) >= stageOrderBytes; ok {
 				o.stageOrder, rest = bigEndian.Uint64(rest), rest[stageOrderBytes:]
 			}

@@ -36,10 +36,7 @@ func TestRecord_FrozenBytes(t *testing.T) {
 	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded %+v: %v", got, err)
 	}
-	if got := want.encode(); !bytes.Equal(got, frozen(t)) {
-		t.Errorf("encoded %x", got)
-	}
-	want.usesFormatV2, want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, true, 7
+	want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, 7
 	value := unhex(t, frozenRecordV2)
 	got, err := decodeRecord(value)
 	if err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(got.encode(), value) {
@@ -68,12 +65,17 @@ func TestRecord_RefusesDamage(t *testing.T) {
 	}
 }
 
-// What decodes must encode to the same bytes.
+// What decodes must encode to the same bytes, or from version 1 to the same record.
 func FuzzRecord(f *testing.F) {
 	f.Add(frozen(f))
 	f.Add(unhex(f, frozenRecordV2))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		if r, err := decodeRecord(value); err == nil && !bytes.Equal(r.encode(), value) {
+		r, err := decodeRecord(value)
+		if err != nil {
+			return
+		}
+		again, err := decodeRecord(r.encode())
+		if err != nil || !reflect.DeepEqual(again, r) || (value[0] != 1 && !bytes.Equal(r.encode(), value)) {
 			t.Errorf("%x became %x", value, r.encode())
 		}
 	})

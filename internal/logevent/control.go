@@ -18,7 +18,7 @@ var (
 
 // Events of the controller about the definitions of spread topics.
 var (
-	ControlAuthorityAppointed = define("control.authority_appointed", "A spread topic's first share now decides on its settings and consumer groups, which were merged from all shares. Expected for a new topic, at feature level 3, and after that share was restored.")
+	ControlAuthorityAppointed = define("control.authority_appointed", "A spread topic's first share now decides on its settings and consumer groups, which were merged from all shares. Expected for a new topic, and after that share was restored.")
 	ControlShareConverged     = define("control.share_converged", "A share lacked changes to its topic's settings or consumer groups, and has received them.")
 	ControlShareLags          = define("control.share_lags", "A share does not have its topic's settings and consumer groups, or its retention waits for them. `mortarctl status` gives the reasons.")
 )

@@ -21,7 +21,7 @@ var (
 	DeadLetterWriteFailed   = define("dlq.write_failed", "The dead-letter topic could not be created or written. The broker keeps the message and retries. The record names the cause.")
 	RedeliveryReadFailed    = define("delivery.retry_read_failed", "One message could not be read for its next attempt. Other messages are still delivered. Check the disk.")
 	PartitionReadFailed     = define("delivery.read_failed", "Delivery from a partition has stopped until it can be read again. Check the disk and the storage events.")
-	DelayLimitReached       = define("delivery.delay_limit", "A group has reached the limit on pending delayed messages, per partition or broker-wide. Later messages wait. Finalize feature level 2, which keeps them on disk.")
+	DelayLimitReached       = define("delivery.delay_limit", "A group has reached the limit on pending delayed messages, per partition or broker-wide. Later messages wait.")
 	UnexpectedOperation     = define("coordinator.unexpected_operation", "A request was routed to the wrong component and refused. Report a bug.")
 	MissingErrorCode        = define("coordinator.missing_error_code", "A request failed with an unclassified error, and the client got INTERNAL. Report a bug.")
 	MetadataWriteRefused    = define("metadata.write_refused", "Topics, groups and memberships cannot be changed at the moment. Check disk space and the storage events.")

@@ -4,8 +4,6 @@ package logevent
 var (
 	RocketMQBadRequest = define("rocketmq.bad_request", "A RocketMQ request was malformed, too large or compressed, "+
 		"or a connection used the remoting protocol or sent too much without a valid token. The record says which.")
-	RocketMQLevelTooLow = define("rocketmq.level_too_low", "The RocketMQ listener needs feature level 3. Run mortarmq "+
-		"cluster finalize; if listen_rocketmq is auto, restart the broker afterwards.")
 	RocketMQPortTaken = define("rocketmq.port_taken", "listen_rocketmq is auto and another program has port 8081, so "+
 		"the broker runs without the RocketMQ listener.")
 )

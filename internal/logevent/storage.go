@@ -2,15 +2,14 @@ package logevent
 
 // Events of the journal and the store.
 var (
-	JournalRecycled      = define("journal.file_recycled", "A journal file is fully checkpointed and can be reused.")
-	MetadataQuarantined  = define("storage.metadata_quarantined", "The metadata log is corrupt and was moved to quarantine. A cluster node resyncs; a standalone broker needs an operator.")
-	Quarantined          = define("storage.quarantined", "A partition or ledger is corrupt and is not served until it is repaired.")
-	RetentionHeldByDelay = define("retention.held_by_delay", "A partition exceeds its size limit because an old segment holds a delayed message that is not yet due. Finalize feature level 2, which copies such messages aside.")
-	RetentionReadFailed  = define("retention.read_failed", "Retention could not read a segment to check its messages' age and delays. It keeps the segment and retries. Check the disk.")
-	StorageCloseFailed   = define("storage.close_failed", "Closing a file or the store's I/O ring failed. No data is affected. Check the disk if it repeats.")
-	IndexUnusable        = define("storage.index_unusable", "A segment index is corrupt or unreadable. The broker rebuilds it from the segment.")
-	JournalFailed        = define("journal.write_failed", "A journal write or fsync failed, and the broker acknowledges nothing until it is restarted. Check the disk.")
-	RunFileFailed        = define("journal.run_file_failed",
+	JournalRecycled     = define("journal.file_recycled", "A journal file is fully checkpointed and can be reused.")
+	MetadataQuarantined = define("storage.metadata_quarantined", "The metadata log is corrupt and was moved to quarantine. A cluster node resyncs; a standalone broker needs an operator.")
+	Quarantined         = define("storage.quarantined", "A partition or ledger is corrupt and is not served until it is repaired.")
+	RetentionReadFailed = define("retention.read_failed", "Retention could not read a segment to check its messages' age and delays. It keeps the segment and retries. Check the disk.")
+	StorageCloseFailed  = define("storage.close_failed", "Closing a file or the store's I/O ring failed. No data is affected. Check the disk if it repeats.")
+	IndexUnusable       = define("storage.index_unusable", "A segment index is corrupt or unreadable. The broker rebuilds it from the segment.")
+	JournalFailed       = define("journal.write_failed", "A journal write or fsync failed, and the broker acknowledges nothing until it is restarted. Check the disk.")
+	RunFileFailed       = define("journal.run_file_failed",
 		"The journal could not create or remove a run file. It retries, and writes large runs twice meanwhile.")
 	WritebackSpread = define("storage.writeback_spread",
 		"Many partitions have little to write, so their files are written and flushed one at a time.")

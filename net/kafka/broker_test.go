@@ -77,7 +77,6 @@ func (b *testBroker) start() {
 	eo.MaxFeatureLevel, eo.SpaceReserve = b.maxLevel, b.spaceReserve
 	eo.RetentionEvery = 20 * time.Millisecond
 	b.engine = must(engine.Open(eo))
-	await.True(b.t, "the engine is writable", func() bool { return b.engine.View().Writable })
 	b.native = must(native.New(native.Options{Addr: "127.0.0.1:0", Handler: nativeHandler{b.engine}, Logger: log}))
 	if err := b.native.Start(context.Background()); err != nil {
 		b.t.Fatal(err)

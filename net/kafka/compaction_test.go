@@ -344,21 +344,15 @@ func TestCompaction_Refusals(t *testing.T) {
 	}
 }
 
-func TestCompaction_APolicyFromAnEarlierLevelRemovesNothing(t *testing.T) {
-	t.Parallel()
-	l := &keyedLog{testBroker: &testBroker{t: t, dir: t.TempDir(), maxLevel: 2}}
-	l.start()
-	t.Cleanup(l.stop)
+// Topics from below feature level 3 may have such a policy too.
+func TestCompaction_APolicyFromANativeClientRemovesNothing(t *testing.T) {
+	l := &keyedLog{testBroker: startBroker(t, Options{})}
 	l.connect()
-	l.conn.create("t", 1, "cleanup.policy", "compact")
-	l.put("none", "a", "1", "a", "2")
-	if err := l.update(`{"compact":true}`); !errors.Is(err, protocol.CodeFeatureNotEnabled) {
-		t.Errorf("at level 2: %v", err)
+	l.conn.create("t", 1)
+	if err := l.update(`{"kafka":{"cleanup.policy":"compact"}}`); err != nil {
+		t.Fatal(err)
 	}
-	l.maxLevel = 0
-	l.restart()
-	l.connect()
-	must(l.native.Finalize(l.ctx()))
+	l.put("none", "a", "1", "a", "2")
 	alter := func(name, value string) {
 		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t", Configs: []configEdit{{Name: name, Value: &value}},

@@ -14,7 +14,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
@@ -224,7 +223,7 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 		return refuse(api.ErrInvalidConfig, "%v", err)
 	}
 	if ch.affectsCleanup() {
-		settings = c.applyCleanupPolicy(t.Settings, settings)
+		settings = settings.FollowPolicy(t.Settings)
 	}
 	if ch.finishesImport {
 		if r := finishImport(&settings); r.code != 0 {
@@ -249,15 +248,6 @@ func (ch *configChange) affectsCleanup() bool {
 	return ch.replacesAll || slices.ContainsFunc(ch.edits, func(e configEdit) bool {
 		return e.Name == cleanupPolicyConfig || e.Name == retentionMsConfig || e.Name == retentionBytesConfig
 	})
-}
-
-// applyCleanupPolicy returns s with the native settings that its cleanup.policy calls for. The parameter was holds the
-// topic's previous settings. Below feature level 3, the policy is stored but has no effect.
-func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
-	if feature.Level(c.View.Registry.FeatureLevel()) < feature.Compaction.Level {
-		return s
-	}
-	return s.FollowPolicy(was)
 }
 
 // configPatch returns the JSON patch that turns a topic's old settings (was) into its new ones (s). It omits unchanged

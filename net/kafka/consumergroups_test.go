@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"maps"
-	"slices"
 	"strings"
 	"testing"
 
@@ -162,23 +161,6 @@ func TestConsumerProtocol_RefusesWhatExceedsALimit(t *testing.T) {
 	longest := newConsumer(strings.Repeat("m", 255), "orders")
 	longest.Group = strings.Repeat("g", 512)
 	c.expectAssigned(longest, 0)
-}
-
-func TestConsumerProtocol_NeedsFeatureLevel4(t *testing.T) {
-	b := startAtLevel3(t)
-	c := b.dial()
-	keys := ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{}).ApiKeys
-	if slices.ContainsFunc(keys, func(k kmsg.ApiVersionsResponseApiKey) bool {
-		return kmsg.Key(k.ApiKey) == kmsg.ConsumerGroupHeartbeat || kmsg.Key(k.ApiKey) == kmsg.ConsumerGroupDescribe
-	}) {
-		t.Error("the consumer protocol is advertised")
-	}
-	c.expect(newConsumer("m", "orders"), kerr.UnsupportedVersion)
-	c.expect(consumerCommit("", -1, 0))
-	c.expect(joinRequest("billing", &kmsg.ConsumerMemberMetadata{}))
-	if rows := must(b.engine.KafkaGroups().Rows(b.ctx())); len(rows) > 0 {
-		t.Errorf("stored %q", rows)
-	}
 }
 
 func TestGroupTypes_DeletingACorruptGroupFreesItsID(t *testing.T) {

@@ -51,7 +51,7 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	if code == 0 && t.Route != nil { // a spread topic can only be purged whole
 		code = api.ErrPolicyViolation
 	}
-	allowed := code == 0 && c.RequireKafkaFeature() == nil && (policyIncludesDelete(t) || t.Settings.Import.Copying())
+	allowed := code == 0 && (policyIncludesDelete(t) || t.Settings.Import.Copying())
 	extents := make([]partitionExtent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
 		e := partitionExtent{

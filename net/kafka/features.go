@@ -15,21 +15,11 @@ const firstVersionWithZeroMin = 4
 var kafkaFeatures = []struct {
 	name    string
 	version int16
-	needs   feature.Feature
 	request kmsg.Key
 }{
-	{"transaction.version", 2, feature.KafkaTransactionsV2, kmsg.EndTxn},
-	{"group.version", 1, feature.KafkaGroupTypes, kmsg.ConsumerGroupHeartbeat},
-	{"share.version", 1, feature.KafkaGroupTypes, kmsg.ShareGroupHeartbeat},
-}
-
-// featureLevel returns the highest level that this node knows to be finalized.
-func (s *Server) featureLevel() feature.Level {
-	node := s.opts.Broker.View()
-	if node.Registry != nil {
-		return feature.Level(max(node.FeatureLevel, node.Registry.FeatureLevel()))
-	}
-	return feature.Level(node.FeatureLevel)
+	{"transaction.version", 2, kmsg.EndTxn},
+	{"group.version", 1, kmsg.ConsumerGroupHeartbeat},
+	{"share.version", 1, kmsg.ShareGroupHeartbeat},
 }
 
 // advertiseFeatures adds the supported and the finalized Kafka features to an ApiVersions response. version is the
@@ -37,7 +27,8 @@ func (s *Server) featureLevel() feature.Level {
 //
 // The broker's feature level is sent as the epoch of the finalized features. Clients keep the features with the highest
 // epoch, so a lagging follower does not take them back to an old protocol.
-func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16, level feature.Level) {
+func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
+	resp.FinalizedFeaturesEpoch = int64(max(s.opts.Broker.View().FeatureLevel, uint16(feature.Oldest)))
 	for _, f := range kafkaFeatures {
 		if _, served := s.routes[int16(f.request)]; !served {
 			continue
@@ -47,11 +38,8 @@ func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16
 				Name: f.name, MaxVersion: f.version,
 			})
 		}
-		if level >= f.needs.Level {
-			resp.FinalizedFeaturesEpoch = int64(level)
-			resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
-				Name: f.name, MinVersionLevel: f.version, MaxVersionLevel: f.version,
-			})
-		}
+		resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
+			Name: f.name, MinVersionLevel: f.version, MaxVersionLevel: f.version,
+		})
 	}
 }

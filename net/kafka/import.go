@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -22,23 +21,9 @@ func importTag(tags *kmsg.Tags) (value []byte, found bool) {
 	return importwire.FindTag(tags, importwire.Tag)
 }
 
-// requireImportFeature returns nil if the feature level allows imports.
-func requireImportFeature(c *api.Call) error {
-	level := feature.Level(c.View.FeatureLevel)
-	if c.View.Registry != nil {
-		level = max(level, feature.Level(c.View.Registry.FeatureLevel()))
-	}
-	return level.Require(feature.Import)
-}
-
-// allowsSparseImports reports whether the feature level allows imported batches to have offsets without a message.
-func allowsSparseImports(c *api.Call) bool {
-	return c.View.Registry != nil && feature.Level(c.View.Registry.FeatureLevel()) >= feature.SparseBatches.Level
-}
-
 // requestedImport returns the import setting that the tagged fields of a topic in CreateTopics ask for. It is zero for
 // an ordinary topic.
-func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
+func requestedImport(tags *kmsg.Tags) (metadata.Import, refusal) {
 	value, found := importTag(tags)
 	if !found {
 		return metadata.Import{}, refusal{}
@@ -46,9 +31,6 @@ func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 	source, err := importwire.ParseSource(value)
 	if err != nil {
 		return metadata.Import{}, refuse(importwire.ErrMalformed, "%v", err)
-	}
-	if err := requireImportFeature(c); err != nil {
-		return metadata.Import{}, refuse(importwire.ErrNotCopying, "%v", err)
 	}
 	return metadata.Import{State: importwire.Copying, Source: source}, refusal{}
 }
@@ -63,16 +45,14 @@ func describeImport(
 	if _, found := importTag(&asked.UnknownTags); !found {
 		return
 	}
-	status := importwire.Status{Enabled: requireImportFeature(c) == nil}
+	status := importwire.Status{Enabled: true}
 	if out.ErrorCode == 0 && asked.ResourceType == kmsg.ConfigResourceTypeTopic {
 		if t, _ := c.Topic(asked.ResourceName); t != nil {
 			status.State, status.Source = t.Settings.Import.State, t.Settings.Import.Source
 		}
 	}
 	out.UnknownTags.Set(importwire.Tag, status.Append(nil))
-	if allowsSparseImports(c) {
-		out.UnknownTags.Set(importwire.SparseTag, nil)
-	}
+	out.UnknownTags.Set(importwire.SparseTag, nil)
 }
 
 // describeNativeGroups adds a tagged field with the names of the topic's native consumer groups that the caller may

@@ -463,58 +463,30 @@ func TestImport_NeedsPublishAndAdmin(t *testing.T) {
 	root.expect(gap)
 }
 
-func TestImport_NothingIsStoredBelowLevel5(t *testing.T) {
-	t.Parallel()
-	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 4}
-	b.start()
-	t.Cleanup(b.stop)
-	c := b.dial()
-	c.wantImportStatus("t", importwire.Status{})
-	c.expect(importCreateRequest("t"), kerr.PolicyViolation)
-	settings := fmt.Appendf(nil, `{"import":{"cluster_id":"","state":"copying","topic_id":"%032x"}}`, 0)
-	_, err := b.engine.Declare(b.ctx(), &protocol.Declare{
-		Topic: []byte("t"), Flags: protocol.DeclareFlagSettings, Settings: settings,
-	})
-	if !errors.Is(err, protocol.CodeFeatureNotEnabled) {
-		t.Errorf("a native DECLARE: %v", err)
-	}
-	c.create("t", 1)
-	c.expect(importRequest("t", importwire.Entry{Gap: 1}, nil), kerr.PolicyViolation)
-	if end := c.offset("t", latestOffsetQuery).Offset; end != 0 {
-		t.Errorf("the partition ends at %d", end)
-	}
-}
-
-func TestImport_KeepsTheSourcesAppendTimesFromLevel6(t *testing.T) {
-	t.Parallel()
+func TestImport_KeepsTheSourcesAppendTimes(t *testing.T) {
 	times := []int64{5000, 4990, time.Now().UnixMilli() + 3600_000}
 	appendTime := func(b *kmsg.RecordBatch) { b.Attributes |= 0x08 }
-	for _, b := range []*testBroker{{maxLevel: 5}, {maxLevel: 6}} {
-		b.t, b.dir = t, t.TempDir()
-		b.start()
-		t.Cleanup(b.stop)
-		c := b.dial()
-		c.expect(importCreateRequest("t"))
-		for i, codec := range []string{"none", "zstd", "gzip"} {
-			m := message{time: times[i], value: []byte("x")}
-			entry := importwire.Entry{Offset: int64(2 * i), TimeMs: times[i]}
-			c.expect(importRequest("t", entry, encode(codec, []message{m, m}, appendTime)))
+	b := startBroker(t, Options{})
+	c := b.dial()
+	c.expect(importCreateRequest("t"))
+	for i, codec := range []string{"none", "zstd", "gzip"} {
+		m := message{time: times[i], value: []byte("x")}
+		entry := importwire.Entry{Offset: int64(2 * i), TimeMs: times[i]}
+		c.expect(importRequest("t", entry, encode(codec, []message{m, m}, appendTime)))
+	}
+	c.expect(finishRequest("t", "message.timestamp.type", "LogAppendTime"))
+	b.restart()
+	c = b.dial()
+	var got []int64
+	for _, fetched := range batches(t, c.fetch(fetchRequest("t", 0))[0].RecordBatches) {
+		if fetched.Attributes&0x08 != 0 {
+			got = append(got, fetched.MaxTimestamp)
 		}
-		c.expect(finishRequest("t", "message.timestamp.type", "LogAppendTime"))
-		b.restart()
-		c = b.dial()
-		var got []int64
-		for _, fetched := range batches(t, c.fetch(fetchRequest("t", 0))[0].RecordBatches) {
-			if fetched.Attributes&0x08 != 0 {
-				got = append(got, fetched.MaxTimestamp)
-			}
-		}
-		exact := b.maxLevel == 6 // an earlier release would take the flags for CreateTime
-		if len(got) != len(times) || slices.Equal(got, times) != exact {
-			t.Errorf("level %d: the append times %v became %v", b.maxLevel, times, got)
-		}
-		if found := c.offset("t", times[2]).Offset; exact && found != 4 {
-			t.Errorf("the last time is found at offset %d, want 4", found)
-		}
+	}
+	if !slices.Equal(got, times) {
+		t.Errorf("the append times %v became %v", times, got)
+	}
+	if found := c.offset("t", times[2]).Offset; found != 4 {
+		t.Errorf("the last time is found at offset %d, want 4", found)
 	}
 }

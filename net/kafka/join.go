@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -43,9 +42,6 @@ func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.C
 	}
 	next, err := state.Configure(c, v.ClusterID)
 	if err != nil || next.Own() == nil {
-		return err
-	}
-	if err := feature.Level(v.Registry.FeatureLevel()).Require(feature.KafkaHome); err != nil {
 		return err
 	}
 	text, _ := json.Marshal(memberListVersionOf(&c)) // it has only numbers

@@ -91,31 +91,6 @@ func TestLogStart_SurvivesTurningCompactionOn(t *testing.T) {
 	l.wantStart(1)
 }
 
-func TestLogStart_IsZeroAtLevel3(t *testing.T) {
-	t.Parallel()
-	l := &keyedLog{testBroker: &testBroker{t: t, dir: t.TempDir(), maxLevel: 3}}
-	l.start()
-	t.Cleanup(l.stop)
-	l.connect()
-	l.conn.create("t", 1, cleanupPolicyConfig, "compact,delete", "max.compaction.lag.ms", "1")
-	l.put("none", "a", "1", "b", "1", "a", "2")
-	l.awaitSurvivors(2)
-	l.wantStart(0)
-	l.deleteBefore(2, -1, api.ErrPolicyViolation)
-	l.setConfig(cleanupPolicyConfig, "delete")
-	l.put("none", "c", "1", "d", "1")
-	l.deleteBefore(4, 4, 0)
-	l.wantStart(0)
-	l.want("the reader", l.read(client.Earliest()), []int64{4})
-	l.want("Kafka", l.fetchOffsets(4), []int64{4})
-
-	l.maxLevel = 0
-	l.restart()
-	l.connect()
-	must(l.native.Finalize(l.ctx()))
-	l.wantStart(4)
-}
-
 func TestConfigs_CleanupPolicyFollowsTheNativeSetting(t *testing.T) {
 	l := startCompacted(t)
 	want := func(policy string, compacting bool) {

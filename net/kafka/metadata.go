@@ -261,9 +261,6 @@ func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorRespons
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 	role, known := c.s.roleCache.currentRole(&c.View)
 	switch n := c.leaderEndpoint(); {
-	case kind == transactionKeyType && c.RequireTransactionsFeature() != nil:
-		out.ErrorCode, out.ErrorMessage =
-			api.ErrTransactionalIDAuthorizationFailed, new(c.RequireTransactionsFeature().Error())
 	case kind != groupKeyType && kind != transactionKeyType:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only if it cannot reach its home

@@ -15,7 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -251,9 +250,6 @@ func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, te
 	case code != 0:
 		return nil, code, ""
 	}
-	if err := r.conn.RequireKafkaFeature(); err != nil {
-		return nil, api.ErrPolicyViolation, err.Error()
-	}
 	return t, 0, ""
 }
 
@@ -297,10 +293,9 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 		defer inflateBuffers.Put(scratch)
 	}
 	var p record.ProducedBatch
-	flagged := feature.Level(c.View.Registry.FeatureLevel()) >= feature.KafkaRecords.Level
-	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
+	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable}
 	var err error
-	if b.imported && allowsSparseImports(&c.Call) {
+	if b.imported {
 		err = p.VerifyAndConvertSparse(records, limits, scratch)
 	} else {
 		err = p.VerifyAndConvert(records, limits, scratch)
@@ -310,10 +305,8 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	}
 	b.messageCount, b.decompressedBytes = p.Count, p.RawLen
 	if b.imported {
-		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.HasAppendTime, p.RecordFlags(p.HasAppendTime)
-		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
-			b.Flags = p.ImportedRecordFlags(int64(b.Import.TimeMs), scratch)
-		}
+		b.Batch, b.usesAppendTime = p.Batch, p.HasAppendTime
+		b.Flags = p.ImportedRecordFlags(int64(b.Import.TimeMs), scratch)
 		return nil
 	}
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
@@ -328,9 +321,7 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 		}
 	}
 	b.Batch, b.Transactional, b.usesAppendTime = p.Batch, p.Transactional, usesAppendTime(t)
-	if flagged {
-		b.Flags = p.RecordFlags(b.usesAppendTime)
-	}
+	b.Flags = p.RecordFlags(b.usesAppendTime)
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit
 		b.Producer = engine.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}

@@ -29,8 +29,6 @@ func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text 
 	}
 	if r.transactionalID == "" {
 		return api.ErrTransactionalIDAuthorizationFailed, "a transactional batch needs a transactional id"
-	} else if err := c.RequireTransactionsFeature(); err != nil {
-		return api.ErrTransactionalIDAuthorizationFailed, err.Error()
 	}
 	caller := c.TransactionCaller(r.transactionalID, int64(b.Producer.ID&^engine.KafkaProducerBit), int16(b.Producer.Epoch))
 	if code = c.AuthorizeTransaction(caller); code != 0 {

@@ -12,11 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 func timed(times ...int64) (messages []message) {
@@ -201,37 +198,5 @@ func TestListOffsets_RefusesSpecialTimesThatItsVersionLacks(t *testing.T) {
 		if code != api.ErrUnsupportedVersion {
 			t.Errorf("version %d: error %d", version, code)
 		}
-	}
-}
-
-func TestProduce_WritesNoNewFormatAtLevel2(t *testing.T) {
-	t.Parallel()
-	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 2}
-	b.start()
-	t.Cleanup(b.stop)
-	c := b.dial()
-	c.create("t", 1, "message.timestamp.type", "LogAppendTime")
-	large := []message{{headers: []kmsg.Header{{Key: "trace", Value: make([]byte, 70_000)}}}}
-	if _, code := c.produce("t", encode("none", large)); code != api.ErrMessageTooLarge {
-		t.Errorf("excess headers got error %d", code)
-	}
-	appended := c.produced("t", encode("none", timed(7))).LogAppendTime
-	if got := c.offset("t", 0).Timestamp; got != appended || got <= 7 {
-		t.Errorf("the message has the time %d, and the response said %d", got, appended)
-	}
-	var done engineWaitGroup
-	done.Add(1)
-	topic, _ := b.View().Registry.ByName("t")
-	r, in := engine.Read{Topic: topic, From: 1, Wait: await.Limit, Sink: &done}, b.engine.NewIngress()
-	in.Read(&r)
-	if in.Flush() {
-		in.Lend()
-	}
-	done.Wait()
-	defer r.Release()
-	var rec wal.Record
-	wal.PeekRecord(r.Records, &rec)
-	if rec.Flags != wal.FlagBatch {
-		t.Errorf("the record has the flags %#x", rec.Flags)
 	}
 }

@@ -67,7 +67,7 @@ func startClosedNode(t *testing.T, leader *testBroker, rack, dir string) *closed
 }
 
 func (n *closedNode) close() {
-	n.view.Store(&engine.View{FeatureLevel: uint16(feature.KafkaHome.Level)})
+	n.view.Store(&engine.View{FeatureLevel: uint16(feature.Oldest)})
 }
 
 // reopen gives the node its leader's metadata until it has noticed, and takes that away again.
@@ -125,7 +125,7 @@ func TestRole_WithoutAHomeANodeWithoutDataStillNamesItsLeader(t *testing.T) {
 	n.cutOff.Store(true)
 	c, fetch := n.dial(), rackFetch("b", "orders", 0)
 	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "billing"}
-	n.view.Store(&engine.View{FeatureLevel: uint16(feature.KafkaHome.Level), Leader: -1})
+	n.view.Store(&engine.View{FeatureLevel: uint16(feature.Oldest), Leader: -1})
 	c.expect(find, kerr.CoordinatorNotAvailable)
 	n.close()
 	expectLeader := func(when string) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/transactions"
 )
@@ -18,9 +17,6 @@ type route struct {
 	allowedBeforeLogin     bool
 	// unsupported marks the placeholder for a request or version that has no route.
 	unsupported bool
-	// minFeatureLevel is the feature level from which the route is advertised. Clients can still send the request below
-	// that level, so the handler must check the level before it writes a new format.
-	minFeatureLevel feature.Level
 	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
 	serve func(*conn, kmsg.Request) kmsg.Response
 }
@@ -36,13 +32,10 @@ func addRoute[R kmsg.Request](s *Server, minVersion, maxVersion int16, handler f
 }
 
 // mountRoutes adds the routes of another package.
-func (s *Server) mountRoutes(routes []api.Route) { s.mountFeatureRoutes(feature.Feature{}, routes) }
-
-// mountFeatureRoutes adds routes that are advertised only once a feature is enabled.
-func (s *Server) mountFeatureRoutes(f feature.Feature, routes []api.Route) {
+func (s *Server) mountRoutes(routes []api.Route) {
 	for _, r := range routes {
 		s.routes[r.Key] = route{
-			minVersion: r.MinVersion, maxVersion: r.MaxVersion, minFeatureLevel: f.Level,
+			minVersion: r.MinVersion, maxVersion: r.MaxVersion,
 			serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) },
 		}
 	}
@@ -76,7 +69,7 @@ func (s *Server) addRoutes() {
 	addRoute(s, 0, 1, (*conn).alterReassignments)
 	addRoute(s, 0, 2, (*conn).electLeaders)
 	s.mountRoutes(s.groupCoordinator.Routes())
-	s.mountFeatureRoutes(feature.KafkaGroupTypes, s.groupCoordinator.ConsumerProtocolRoutes())
+	s.mountRoutes(s.groupCoordinator.ConsumerProtocolRoutes())
 	s.mountRoutes(transactions.Routes(s.groupCoordinator, s.opts.Headroom))
 	s.mountRoutes(unsupportedRoutes)
 }
@@ -99,14 +92,12 @@ func (s *Server) apiVersions(h requestHeader) (requestHeader, kmsg.Response) {
 	if h.version > s.routes[h.key].maxVersion {
 		h.version, resp.ErrorCode = 0, api.ErrUnsupportedVersion
 	}
-	level := s.featureLevel()
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
-		if r := s.routes[key]; r.minFeatureLevel <= level {
-			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
-				ApiKey: key, MinVersion: r.minVersion, MaxVersion: r.maxVersion,
-			})
-		}
+		r := s.routes[key]
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+			ApiKey: key, MinVersion: r.minVersion, MaxVersion: r.maxVersion,
+		})
 	}
-	s.advertiseFeatures(resp, h.version, level)
+	s.advertiseFeatures(resp, h.version)
 	return h, resp
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
@@ -22,10 +21,8 @@ func (s *Server) startShareGroups() {
 			s.shareCoordinator.Run()
 			s.opts.Queues.Close()
 		})
-		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shareCoordinator.Routes())
-		s.routes[int16(kmsg.ShareFetch)] = route{
-			minVersion: 1, maxVersion: 2, minFeatureLevel: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
-		}
+		s.mountRoutes(s.shareCoordinator.Routes())
+		s.routes[int16(kmsg.ShareFetch)] = route{minVersion: 1, maxVersion: 2, serve: (*conn).shareFetch}
 	}
 }
 

@@ -195,14 +195,3 @@ func TestShareGroups_OnlyTheConsoleToolsQueueExpires(t *testing.T) {
 		}
 	}
 }
-
-func TestShareGroups_NeedFeatureLevel4(t *testing.T) {
-	t.Parallel()
-	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 3}
-	b.start()
-	defer b.stop()
-	c := b.dial()
-	for _, req := range []kmsg.Request{shareJoinRequest("orders"), shareFetchRequest("m", 0), groupConfigRequest("g")} {
-		c.expectError(req, kerr.UnsupportedVersion)
-	}
-}

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -96,23 +95,6 @@ func TestCompaction_LeavesAboutAsManyBytesAsKafka(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestSparse_NothingHasHolesBelowLevel6(t *testing.T) {
-	t.Parallel()
-	l := &keyedLog{testBroker: &testBroker{t: t, dir: t.TempDir(), maxLevel: 5}}
-	l.start()
-	t.Cleanup(l.stop)
-	l.connect()
-	l.conn.create("t", 1, "cleanup.policy", "compact", "max.compaction.lag.ms", "1")
-	l.put("gzip", "a", "1", "b", "1", "c", "1", "b", "2")
-	l.awaitSurvivors(3)
-	if list, _ := l.conn.fetchBatches(4); slices.ContainsFunc(list, hasHoles) {
-		t.Error("compaction has written a sparse batch")
-	}
-	l.conn.expect(importCreateRequest("copy"))
-	sparse := encodeSparse("none", 0, l.published[2:])
-	l.conn.expect(importRequest("copy", importwire.Entry{}, sparse), kerr.InvalidRecord)
 }
 
 // putSparse imports a batch that covers span offsets. Every third is a hole, and every fifth message has a tag.

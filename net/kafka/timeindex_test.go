@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // consumedTimes returns the offset and timestamp of every message that a consumer of "t" gets.
@@ -104,30 +103,23 @@ func TestTimeIndex_LookupsEqualALinearSearch(t *testing.T) {
 }
 
 func TestTimeIndex_FindsOnlySurvivorsOfCompaction(t *testing.T) {
-	for _, level := range []feature.Level{feature.TimeIndex.Level - 1, feature.TimeIndex.Level} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			t.Parallel()
-			l := &keyedLog{testBroker: &testBroker{t: t, dir: t.TempDir(), maxLevel: uint16(level)}}
-			l.start()
-			t.Cleanup(l.stop)
-			l.connect()
-			l.conn.create("t", 1, cleanupPolicyConfig, "compact,delete", "max.compaction.lag.ms", "1")
-			random := rand.New(rand.NewPCG(3, 4))
-			for _, centerMs := range []int64{5000, 9000, 5000, 5000, 5000} {
-				l.putTimes(random, centerMs)
-			}
-			var survivors []message
-			for _, offset := range l.survivors() {
-				survivors = append(survivors, l.published[offset])
-			}
-			l.awaitSurvivors(len(survivors))
-			l.checkLookups(random, survivors)
-			l.restart()
-			l.connect()
-			l.checkLookups(random, survivors)
-			start := l.conn.offset("t", maxTimestampQuery).Offset + 1
-			l.deleteBefore(start, start, 0)
-			l.checkLookups(random, slices.DeleteFunc(survivors, func(m message) bool { return m.offset < start }))
-		})
+	l := &keyedLog{testBroker: startBroker(t, Options{})}
+	l.connect()
+	l.conn.create("t", 1, cleanupPolicyConfig, "compact,delete", "max.compaction.lag.ms", "1")
+	random := rand.New(rand.NewPCG(3, 4))
+	for _, centerMs := range []int64{5000, 9000, 5000, 5000, 5000} {
+		l.putTimes(random, centerMs)
 	}
+	var survivors []message
+	for _, offset := range l.survivors() {
+		survivors = append(survivors, l.published[offset])
+	}
+	l.awaitSurvivors(len(survivors))
+	l.checkLookups(random, survivors)
+	l.restart()
+	l.connect()
+	l.checkLookups(random, survivors)
+	start := l.conn.offset("t", maxTimestampQuery).Offset + 1
+	l.deleteBefore(start, start, 0)
+	l.checkLookups(random, slices.DeleteFunc(survivors, func(m message) bool { return m.offset < start }))
 }

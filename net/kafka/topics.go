@@ -44,16 +44,13 @@ func refuse(code int16, format string, args ...any) refusal {
 
 var duplicateTopicRefusal = refuse(api.ErrInvalidRequest, "the request names this topic more than once")
 
-// checkManageTopic checks the caller's admin grant, the node's role and the feature level before a topic is changed.
+// checkManageTopic checks the caller's admin grant and the node's role before a topic is changed.
 func (c *conn) checkManageTopic(name string) refusal {
 	switch {
 	case !c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		return refuse(api.ErrTopicAuthorizationFailed, "the token has no admin grant for this topic")
 	case !c.View.Writable, api.IsSecondary(&c.View):
 		return refusal{code: api.ErrNotController}
-	}
-	if err := c.RequireKafkaFeature(); err != nil {
-		return refuse(api.ErrPolicyViolation, "%v", err)
 	}
 	return refusal{}
 }
@@ -184,11 +181,11 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	if r.code != 0 {
 		return nil, r
 	}
-	settings.Import, r = requestedImport(&c.Call, &asked.UnknownTags)
+	settings.Import, r = requestedImport(&asked.UnknownTags)
 	if r.code != 0 {
 		return nil, r
 	}
-	settings = c.applyCleanupPolicy(metadata.TopicSettings{}, settings)
+	settings = settings.FollowPolicy(metadata.TopicSettings{})
 	settings.KeyHash = newTopicKeyHash(c.View.Registry)
 	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {

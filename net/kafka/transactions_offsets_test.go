@@ -9,8 +9,7 @@ import (
 )
 
 func TestTransactions_ALaterChangeOfAnOffsetStands(t *testing.T) {
-	b := startAtLevel3(t)
-	p := b.dial().transactor("app", time.Hour)
+	b, p := startTransactor(t)
 	nine := commitRequest("billing", "orders")
 	nine.Topics[0].Partitions[0].Offset = 9
 	deleteOffset := &kmsg.OffsetDeleteRequest{Group: "billing", Topics: []kmsg.OffsetDeleteRequestTopic{{

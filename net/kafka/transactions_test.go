@@ -403,27 +403,6 @@ func TestTransactions_AFollowerRefersToTheLeader(t *testing.T) {
 	b.expectVisible("a")
 }
 
-func TestTransactions_NeedFeatureLevel3(t *testing.T) {
-	t.Parallel()
-	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 2}
-	b.start()
-	t.Cleanup(b.stop)
-	p := &transactor{testConn: b.dial(), id: "app"}
-	p.create("orders", 1)
-	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "app"}
-	text := ask[*kmsg.FindCoordinatorResponse](p.testConn, find).ErrorMessage
-	if !strings.Contains(*text, "cluster finalize") {
-		t.Errorf("the refusal says %q", *text)
-	}
-	for _, req := range []kmsg.Request{
-		find, initRequest("app", time.Hour), p.add("orders"), p.batch("a"), p.addOffsets(), p.stage(1), p.end(true),
-	} {
-		p.expect(req, kerr.TransactionalIDAuthorizationFailed)
-	}
-	p.expect(&kmsg.ListTransactionsRequest{})
-	p.expectOffset(true, -1)
-}
-
 // Every other transaction aborts, after which the session reads its input again.
 func TestTransactions_FranzGoCopiesEachMessageOnce(t *testing.T) {
 	t.Parallel()

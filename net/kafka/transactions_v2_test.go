@@ -1,13 +1,11 @@
 package kafka
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -45,15 +43,6 @@ func (c *testConn) expectProtocol(want int16) {
 	if got != want {
 		c.t.Fatalf("transaction.version is %d, want %d", got, want)
 	}
-}
-
-func startAtLevel3(t *testing.T) *testBroker {
-	t.Parallel()
-	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 3}
-	b.start()
-	t.Cleanup(b.stop)
-	b.dial().create("orders", 1)
-	return b
 }
 
 func TestTransactionsV2_DelayedRequestsLeaveTheNextTransactionWhole(t *testing.T) {
@@ -143,37 +132,4 @@ func TestTransactionsV2_AProducerAbortsAfterItsTimeout(t *testing.T) {
 		p.endV2(false)
 	}
 	p.expectOffset(true, -1)
-}
-
-func TestTransactionsV2_ARunningProducerSwitchesAfterFinalizing(t *testing.T) {
-	b := startAtLevel3(t)
-	b.maxLevel = 0
-	b.restart()
-	c, ctx := b.dial(), b.ctx()
-	producer := must(kgo.NewClient(kgo.SeedBrokers(b.kafka.Addr().String()), kgo.TransactionalID("app")))
-	defer producer.Close()
-	commit := func(value string, meanwhile func()) (epoch int16) {
-		err := producer.BeginTransaction()
-		err = errors.Join(err, producer.ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte(value)}).FirstErr())
-		meanwhile()
-		if err = errors.Join(err, producer.EndTransaction(ctx, kgo.TryCommit)); err != nil {
-			t.Fatalf("%s: %v", value, err)
-		}
-		return c.describeTransaction("app").ProducerEpoch
-	}
-	commit("a", func() { c.expectProtocol(0) })
-	before := commit("b", func() {
-		must(b.client().Finalize(ctx))
-		await.True(t, "the engine is writable", func() bool { return b.engine.View().Writable })
-		// A fetch has a connection of its own, on which the client learns of the feature.
-		must(producer.SeedBrokers()[0].Request(ctx, kmsg.NewPtrFetchRequest()))
-	})
-	for _, value := range []string{"c", "d"} {
-		after := commit(value, func() { c.expectProtocol(2) })
-		if after <= before {
-			t.Errorf("%s: the epoch went from %d to %d", value, before, after)
-		}
-		before = after
-	}
-	b.expectVisible("a", "b", "c", "d")
 }

@@ -40,6 +40,9 @@ type Config struct {
 	LogsRequired bool
 	// MaxLevel is the highest feature level that this node supports; 0 stands for the base level.
 	MaxLevel uint16
+	// MinLevel is the lowest feature level at which this node takes part in a cluster. It needs only a majority; see
+	// level.go.
+	MinLevel uint16
 
 	// Heartbeat is the time between two renewals of the lease; see HeartbeatFor for the default. A leader renews it
 	// more often if a follower has a shorter interval.

@@ -199,15 +199,8 @@ func (n *Node) agreedLogCount() uint16 {
 			return 0
 		}
 	}
-	if !required && n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, minLevelReportingLogCount) {
-		return 1 // an older node reports 1 whether or not its operator chose that, so 1 may be required
-	}
 	return logs
 }
-
-// minLevelReportingLogCount is the lowest MaxLevel at which a node reports whether its number of logs is required. An
-// older node reports 1 both when it requires one log and when it has no requirement.
-const minLevelReportingLogCount = 3
 
 // maybeJoinFormedCluster joins a cluster that a peer reports as formed, and reports whether it did.
 func (n *Node) maybeJoinFormedCluster() bool {

@@ -237,29 +237,6 @@ func TestForming_ChoosesTheNumberOfLogs(t *testing.T) {
 	}
 }
 
-func TestForming_AnOlderPeerMayHaveSetOneLog(t *testing.T) {
-	for name, c := range map[string]struct {
-		required        bool // this node's 2
-		peerLevel, want uint16
-	}{
-		"a current peer":          {false, 3, 2},
-		"a peer of level 2":       {false, 2, 1},
-		"a peer of level 1":       {false, 0, 1},
-		"this node has a setting": {true, 2, 2},
-	} {
-		s := unformed(t, 1, Persistent{})
-		s.n.cfg.MaxLevel, s.n.cfg.LogsRequired = 3, c.required
-		for i, level := range []uint16{3, c.peerLevel} {
-			m := Message{Kind: KindProbeAck, Logs: 1, MaxLevel: level}
-			m.Instance, m.Session = Instance(22+i), uint64(s.n.Instance())
-			s.recv(NodeID(2+i), m)
-		}
-		if got := s.n.State().Logs; got != c.want {
-			t.Errorf("%s: %d logs, want %d", name, got, c.want)
-		}
-	}
-}
-
 func TestForming_ResumesOnceTheSettingsAgree(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
 	s.recv(2, Message{Kind: KindProbeAck, Logs: 5, Instance: 22, Session: uint64(s.n.Instance())})

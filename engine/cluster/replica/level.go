@@ -15,6 +15,11 @@ import (
 // it when it hears of it, and follows no new leader until that write is durable. Messages from a binary that does not
 // support the level are ignored. The host uses a level's formats only once ClusterLevel has reached it. So every disk
 // that holds such data also has a state file that older binaries refuse to open.
+//
+// Config.MinLevel is the exception, because a cluster below that level cannot serve. A node persists it as soon as it
+// knows that a majority supports it: on the first message from a peer, or at the start if it has no peers. A leader has
+// therefore persisted it, and so has every node that follows that leader. The host may use it without waiting for
+// ClusterLevel. A node that hears only from older binaries keeps its level, and so does not lock them out.
 
 // featureLevelTable tracks the feature levels of all nodes.
 type featureLevelTable struct {
@@ -76,13 +81,13 @@ func levelOrBase(level uint16) uint16 { return max(level, uint16(feature.Base)) 
 // may be processed.
 func (n *Node) admitByFeatureLevel(p *peerState, m *Message) bool {
 	heard := n.featureLevels.recordPeerLevels(p.id, m)
-	if heard.Supported < n.persistentState.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
+	if heard.Supported < max(n.persistentState.Level, n.cfg.MinLevel) || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
 		return false
 	}
 	// Adopt the sender's level only if the sender is in this node's cluster. Only formation messages can come from
 	// another cluster, so only their cluster id is compared.
 	if n.formationStage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.persistentState.Cluster) {
-		n.persistLevel(heard.Persisted)
+		n.persistLevel(max(heard.Persisted, n.cfg.MinLevel))
 	}
 	return true
 }

@@ -189,6 +189,9 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	n.resetPromotion()
 	if n.formationStage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
+		if len(n.peers) == 0 {
+			n.persistLevel(cfg.MinLevel)
+		}
 	}
 	return n, nil
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/definition"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -79,7 +78,7 @@ func (r *fieldReader) readDefinitionStamped() *DefinitionStamped {
 func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	t := s.topics[m.Topic]
 	switch {
-	case feature.Level(s.finalizedFeatureLevel) < feature.SpreadDefinitions.Level:
+	case s.FeatureLevel() < definitionsLevel:
 		return invalidMutationError("a definition at feature level %d", s.FeatureLevel())
 	case t == nil || s.routes.table.Find(t.Name) == nil:
 		return invalidMutationError("topic %d is not a share", m.Topic)

@@ -49,7 +49,7 @@ func (s *State) readFenceID(r *fieldReader) {
 }
 
 func (s *State) applyWriteFence(m *WriteFence) error {
-	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
+	if s.FeatureLevel() < writeFenceLevel {
 		return invalidMutationError("write fence at feature level %d", s.FeatureLevel())
 	}
 	switch {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -55,7 +54,7 @@ func (s *State) CheckGrowth(t *Topic, partitions uint16, pendingPartitions, pend
 func (s *State) applyTopicGrown(m *TopicGrown) error {
 	t := s.topics[m.Topic]
 	switch {
-	case feature.Level(s.FeatureLevel()) < feature.AddedPartitions.Level:
+	case s.FeatureLevel() < growthLevel:
 		return invalidMutationError("partitions are added at feature level %d", s.FeatureLevel())
 	case t == nil:
 		return invalidMutationError("topic %d does not exist", m.Topic)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -80,7 +79,7 @@ func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error
 }
 
 func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
-	if feature.Level(s.finalizedFeatureLevel) < feature.KafkaHome.Level {
+	if s.FeatureLevel() < kafkaHomeLevel {
 		return invalidMutationError("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
 	}
 	s.kafkaHome = &m.State

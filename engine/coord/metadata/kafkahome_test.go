@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -33,9 +32,9 @@ func configureKafka(s *State, c kafkahome.Cluster, cluster byte) error {
 	return s.Apply(s.MutationID()+1, 1, decoded)
 }
 
-func stateAtLevel(t *testing.T, level feature.Level, more ...Mutation) *State {
+func stateAtLevel(t *testing.T, level uint16, more ...Mutation) *State {
 	s := NewState()
-	for _, m := range append([]Mutation{&FeatureLevel{Level: uint16(level)}}, more...) {
+	for _, m := range append([]Mutation{&FeatureLevel{Level: level}}, more...) {
 		if err := s.Apply(s.MutationID()+1, 1, m); err != nil {
 			t.Fatal(err)
 		}
@@ -44,10 +43,10 @@ func stateAtLevel(t *testing.T, level feature.Level, more ...Mutation) *State {
 }
 
 func TestKafkaHome_NeedsItsLevelAndSurvivesASnapshot(t *testing.T) {
-	if err := configureKafka(stateAtLevel(t, feature.KafkaHome.Level-1), kafkaCluster(1), 1); !errors.Is(err, ErrInvalid) {
+	if err := configureKafka(stateAtLevel(t, kafkaHomeLevel-1), kafkaCluster(1), 1); !errors.Is(err, ErrInvalid) {
 		t.Errorf("below the level: got %v", err)
 	}
-	s := stateAtLevel(t, feature.KafkaHome.Level, &TopicCreated{Topic: 1, Partitions: 1, Name: "t"}, &TopicGrown{1, 2})
+	s := stateAtLevel(t, kafkaHomeLevel, &TopicCreated{Topic: 1, Partitions: 1, Name: "t"}, &TopicGrown{1, 2})
 	if version := s.AppendSnapshot(nil)[0]; version != addedPartitionsSnapshotVersion {
 		t.Errorf("without a home the snapshot has version %d", version)
 	}
@@ -74,7 +73,7 @@ func TestKafkaHome_NeedsItsLevelAndSurvivesASnapshot(t *testing.T) {
 }
 
 func TestKafkaHome_TakesOnlyNewerMembersOfItsOwnController(t *testing.T) {
-	s := stateAtLevel(t, feature.KafkaHome.Level)
+	s := stateAtLevel(t, kafkaHomeLevel)
 	sameVersion, foreign, twice, left := kafkaCluster(2), kafkaCluster(3), kafkaCluster(3), kafkaCluster(4)
 	sameVersion.LastSlot++
 	foreign.ID++
@@ -106,7 +105,7 @@ func TestKafkaHome_TakesOnlyNewerMembersOfItsOwnController(t *testing.T) {
 
 func TestKafkaHome_OnlyTheHomeAdoptsAPlainTopic(t *testing.T) {
 	for cluster, adopts := range map[byte]bool{1: true, 2: false} {
-		s := stateAtLevel(t, feature.KafkaHome.Level, &TopicCreated{Topic: 1, Partitions: 2, Name: "t"})
+		s := stateAtLevel(t, kafkaHomeLevel, &TopicCreated{Topic: 1, Partitions: 2, Name: "t"})
 		if err := configureKafka(s, kafkaCluster(1), cluster); err != nil {
 			t.Fatal(err)
 		}

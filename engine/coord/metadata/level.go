@@ -2,8 +2,19 @@ package metadata
 
 import "github.com/mortarmq/mortarmq/internal/feature"
 
-// FeatureLevel is the mutation that raises the cluster's feature level to Level. It is proposed only after every node
-// has persisted that level.
+// The levels that introduced a mutation or a part of the state. A broker serves only above them, but it replays logs and
+// reads snapshots from before.
+const (
+	idReuseLevel     = 2
+	routesLevel      = 2
+	writeFenceLevel  = 2
+	originLevel      = 3
+	definitionsLevel = 3
+	growthLevel      = 3
+	kafkaHomeLevel   = 5
+)
+
+// FeatureLevel is the mutation that raises the cluster's feature level to Level.
 type FeatureLevel struct{ Level uint16 }
 
 // Type returns TypeFeatureLevel.

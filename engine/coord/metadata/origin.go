@@ -1,7 +1,5 @@
 package metadata
 
-import "github.com/mortarmq/mortarmq/internal/feature"
-
 // hasOriginBit is set in a snapshot's feature level field if the snapshot stores the id of the cluster that first held
 // the data (see State.Origin). In the snapshot, that id follows the table of incarnations.
 const hasOriginBit = 1 << 14
@@ -14,7 +12,7 @@ func (s *State) Origin() [16]byte { return s.originClusterID }
 // SetOrigin records the id of the cluster that first held the data, while the state is being restored from a backup. It
 // does nothing if the state's feature level is too low to store that id.
 func (s *State) SetOrigin(cluster [16]byte) {
-	if feature.Level(s.finalizedFeatureLevel) >= feature.MovedTopicIDs.Level {
+	if s.FeatureLevel() >= originLevel {
 		s.originClusterID = cluster
 	}
 }

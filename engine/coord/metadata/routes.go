@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -155,7 +154,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	r := &m.Route
 	stored, t := s.routes.table.Find(r.Topic), s.topicsByName[r.Topic]
 	switch {
-	case feature.Level(s.finalizedFeatureLevel) < feature.SpreadTopics.Level:
+	case s.FeatureLevel() < routesLevel:
 		return invalidMutationError("a route at feature level %d", s.FeatureLevel())
 	case stored == nil && ((t != nil && !s.canAdoptPlainTopic(r, t)) || r.State == protocol.RouteDeleted):
 		return invalidMutationError("topic %q has no route to change", r.Topic)

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // From feature level 2 on, topic ids are reused. An id goes through three stages. It is "live" while its topic exists.
@@ -43,7 +42,7 @@ func (m *TopicIDsReleased) appendFields(dst []byte) []byte {
 }
 
 func (s *State) reusesTopicIDs() bool {
-	return feature.Level(s.finalizedFeatureLevel) >= feature.IDReuse.Level
+	return s.FeatureLevel() >= idReuseLevel
 }
 
 // Incarnations returns the current incarnation of every id.

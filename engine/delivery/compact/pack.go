@@ -16,9 +16,6 @@ const (
 	// uncompressed. This bounds the work of rewriting the parcel, and keeps the result far below wal.MaxValueLen. Only
 	// a parcel with a single message may exceed it.
 	maxUnpackedBytes = 2 << 20
-	// minCompressedBytes is the size below which a new batch of survivors is left uncompressed. It applies only below
-	// feature level 6, where sparse batches are not allowed.
-	minCompressedBytes = 512
 )
 
 // unpackedSize returns the size in bytes of a record if all its messages were stored singly and uncompressed.
@@ -92,12 +89,10 @@ func (d *recordDecoder) forEachMessageInRecords(records []byte, visit func(*mess
 }
 
 // survivorPacker packs surviving messages into parcel drafts. If all messages of a batch survive, it normally copies
-// the batch unchanged. Otherwise it builds new batches of the survivors, with the original's timestamp, epoch and
-// producer.
+// the batch unchanged. Otherwise it builds sparse batches of the survivors, with the original's codec, timestamp,
+// epoch and producer.
 type survivorPacker struct {
 	recordDecoder
-	// allowSparse lets a new batch have holes where messages were removed. Otherwise each hole starts another batch.
-	allowSparse bool
 	// maxParcelBytes is the size limit of a draft. A new draft is started if the next record would exceed this limit or
 	// maxUnpackedBytes. If maxParcelBytes is 0, neither limit applies and all records go into one draft.
 	maxParcelBytes int
@@ -155,22 +150,7 @@ func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool)
 // fitsPendingBatch reports whether m may be added to the batch that is being built.
 func (k *survivorPacker) fitsPendingBatch(m *message) bool {
 	n := k.pendingBatch.Count()
-	adjacent := m.seq == k.pendingBatchFirstSeq+wal.Sequence(n)
-	return n > 0 && (adjacent || k.allowSparse) &&
-		k.pendingBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
-}
-
-// pendingBatchCodec returns the compression to use for the open batch.
-func (k *survivorPacker) pendingBatchCodec() batch.Codec {
-	switch {
-	case k.allowSparse:
-	case k.pendingBatch.Len() < minCompressedBytes:
-		return batch.None
-	case !k.header.Codec.Valid():
-		// The original uses gzip or LZ4, which are too slow for many small batches. Every Kafka client can read Snappy.
-		return batch.Snappy
-	}
-	return k.header.Codec
+	return n > 0 && k.pendingBatch.Len()+m.Size+(n+1)*singleBatchOverheadBytes <= maxUnpackedBytes
 }
 
 // finishBatch turns the open batch into a record and appends that to a draft. source is the record that its messages
@@ -179,7 +159,7 @@ func (k *survivorPacker) finishBatch(source *wal.Record) {
 	if k.pendingBatch.Count() == 0 {
 		return
 	}
-	k.encodeBuf = k.pendingBatch.Finish(k.encodeBuf[:0], k.pendingBatchCodec())
+	k.encodeBuf = k.pendingBatch.Finish(k.encodeBuf[:0], k.header.Codec)
 	rec := logread.SubBatchRecord(source, k.pendingBatchFirstSeq, k.encodeBuf)
 	k.appendRecord(&rec, k.pendingBatchHasTombstone)
 	k.pendingBatch.Reset()

@@ -46,13 +46,18 @@ func repack(t *testing.T, k *survivorPacker, records []byte, keep func(*message)
 			if _, err := batch.ValidateStored(rec.Value, nil); err != nil {
 				t.Fatal(err)
 			}
-		}
-		var s batch.Scanner
-		for s.Reset(d.records); s.Next(); sequences = append(sequences, s.Sequence) {
-			n := s.Sequence - 100
-			if string(s.Key) != fmt.Sprint(n) || s.TimeMs != int64(1+n) || s.ProducerSeq != 7+n || s.StoredAtMs != 5 {
-				t.Fatalf("sequence %d has %+v", s.Sequence, s.Stored)
+			if rec.ProducerSeq != 7+uint64(rec.Sequence-100) || rec.TimestampMs != 5 {
+				t.Fatalf("sequence %d has producer_seq %d and the time %d", rec.Sequence, rec.ProducerSeq, rec.TimestampMs)
 			}
+		}
+		err := new(recordDecoder).forEachMessageInRecords(d.records, func(m *message) {
+			if n := m.seq - 100; string(m.Key) != fmt.Sprint(n) || m.TimeMs != int64(1+n) {
+				t.Fatalf("sequence %d has %+v", m.seq, m.Message)
+			}
+			sequences = append(sequences, uint64(m.seq))
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 	return sequences

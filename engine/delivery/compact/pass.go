@@ -119,7 +119,6 @@ func (ps *pass) finish(err error) {
 func (ps *pass) begin() {
 	ps.store.passIterator = ps.store.reader.Iterator(ps.partition.log,
 		logread.Options{RetainRound: true, KeepSparseBatches: true})
-	ps.packer.allowSparse = ps.partition.policy.AllowSparseBatches
 	ps.store.DeleteDroppedRows(ps.guardedContinuation(ps.sampleBacklog))
 }
 

@@ -210,8 +210,7 @@ func (r *rig) verify() {
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		var m batch.Scanner
-		for m.Reset(c.Bytes()); m.Next(); {
+		err = new(recordDecoder).forEachMessageInRecords(c.Bytes(), func(m *message) {
 			key := string(m.Key)
 			if seq < log.First && compacted[key] {
 				r.t.Fatalf("key %s has survived twice", key)
@@ -219,6 +218,9 @@ func (r *rig) verify() {
 			if got[key], compacted[key] = string(m.Value), true; m.Value == nil {
 				delete(got, key)
 			}
+		})
+		if err != nil {
+			r.t.Fatal(err)
 		}
 		seq = log.NextStored(c.Last() + 1)
 	}

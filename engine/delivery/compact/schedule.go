@@ -44,8 +44,6 @@ type Policy struct {
 	SegmentBytes uint64
 	// CheckInterval is the time between two calls of Partition.QueuePassIfDue.
 	CheckInterval time.Duration
-	// AllowSparseBatches is set if the feature level allows sparse batches.
-	AllowSparseBatches bool
 }
 
 // nextCheckMs returns the expected Unix time of the next check. Unless that check is late, this time is in the future.

@@ -66,9 +66,6 @@ type Config struct {
 	RateLimiter func() *throttle.Budget
 	// Now returns the monotonic time of the delivery loop's current turn.
 	Now func() time.Duration
-	// MayStoreTimeBounds reports whether the feature level includes feature.TimeIndex, which lets a parcel's row store
-	// its time bound. nil means false.
-	MayStoreTimeBounds func() bool
 	// UsesTestLimits is for tests; see tinyLimits.
 	UsesTestLimits bool
 }
@@ -261,8 +258,7 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 		port.ProposeThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
-	pc.timeBound, pc.rowHasTimeBound =
-		timeBoundOf(records), s.cfg.MayStoreTimeBounds != nil && s.cfg.MayStoreTimeBounds()
+	pc.timeBound, pc.rowHasTimeBound = timeBoundOf(records), true
 	row := *pc
 	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())

@@ -4,16 +4,33 @@ import (
 	"math"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
+
+// removeTimeBounds gives the parcels' rows the format from below feature level 6.
+func (r *rig) removeTimeBounds() {
+	var w port.Write
+	for key, value := range r.Table(parcelTable).All() {
+		pc, _ := decodeParcel([]byte(key), value)
+		pc.rowHasTimeBound = false
+		w.Changes.Put(parcelTable, pc.rowKey(), pc.rowValue())
+	}
+	if err := r.book.Apply(w.Changes.Bytes(), 0, new(ledger.Effects)); err != nil {
+		r.t.Fatal(err)
+	}
+}
 
 func TestTimeLookup_ReadsOnlyParcelsWhoseRowsLackTimes(t *testing.T) {
 	for _, storesTimes := range []bool{false, true} {
 		r := newRig(t, scaledLimits)
-		r.store.cfg.MayStoreTimeBounds = func() bool { return storesTimes }
 		publishedMs := r.now.Milliseconds()
 		r.publish(1000, ascending)
 		r.compact()
+		if !storesTimes {
+			r.removeTimeBounds()
+		}
 		r.restart()
 		for _, wantReads := range []bool{!storesTimes, false} {
 			r.read = 0

@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -81,10 +80,8 @@ func (x *Writer) propose(l *deadLetter, rec *wal.Record) {
 	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
 		e.Flags |= deadletter.FlagTombstone
 	}
-	if x.cfg.Topics.FeatureLevel() >= feature.ErrorTexts.Level {
-		text, givenUp := ledger.FailureDetails(l.source.Cursor, l.seq)
-		m.Headers = deadLetterHeaders(&m.Message, text, givenUp)
-	}
+	text, givenUp := ledger.FailureDetails(l.source.Cursor, l.seq)
+	m.Headers = deadLetterHeaders(&m.Message, text, givenUp)
 	x.scratchEnvelope = e.AppendHeader(x.scratchEnvelope[:0])
 	x.lastProposalID += uint64(x.cfg.JournalCount)
 	l.state, l.proposalID = deadLetterProposed, x.lastProposalID

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -74,7 +73,7 @@ func (x *canceller) handle(r *port.Request, payload []byte) error {
 		return err
 	}
 	var refusal *port.Refusal
-	q.part, q.topic, refusal = x.resolvePartition(r, feature.Cancel, q.TopicID, q.Incarnation, q.Partition)
+	q.part, q.topic, refusal = x.resolvePartition(r, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
 		x.Responder.Refuse(r, refusal)

@@ -81,7 +81,7 @@ func (x *oncePublisher) handle(r *port.Request, payload []byte) error {
 
 // validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.idKeys.
 func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
-	_, topic, refusal := x.resolvePartition(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
+	_, topic, refusal := x.resolvePartition(&q.request, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
 		return refusal

@@ -3,7 +3,6 @@ package jobs
 import (
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -20,19 +19,15 @@ type requestHandler struct {
 
 // resolvePartition returns the partition that a request names and its topic, or why the request cannot be served.
 func (g *requestHandler) resolvePartition(
-	r *port.Request, f feature.Feature, topic uint32, incarnation uint64, id uint16,
+	r *port.Request, topic uint32, incarnation uint64, id uint16,
 ) (*logread.Partition, *port.Topic, *port.Refusal) {
-	if refusal := g.Ledger.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
+	if refusal := g.Ledger.Unwritable(); refusal != nil {
 		return nil, nil, refusal
 	}
 	// Refuse the request if the leader lease has expired, because a newer leader may have changed the tables. A
 	// repeated request is served from the tables alone, so no commit would reveal that.
 	if g.Node.LeaseHasEnded() {
 		return nil, nil, port.NewRefusal(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
-	}
-	if err := g.Topics.FeatureLevel().Require(f); err != nil {
-		const code = protocol.CodeFeatureNotEnabled
-		return nil, nil, port.NewRefusal(code, port.ErrorText(err, code))
 	}
 	p, refusal := g.Partitions.Resolve(r.Client, topic, incarnation, id)
 	if refusal != nil {

@@ -2,33 +2,20 @@ package ledger
 
 import "math"
 
-// MaxKeptParts limits the spans or ranges of a Kept, so that the whole reset fits into one record.
+// MaxKeptParts limits the spans of SeekKeeping, so that the whole reset fits into one record.
 const MaxKeptParts = 2048
 
-// Kept lists the delayed messages that must still be delivered although a reset moves the cursor past them; see
-// SeekKeeping. It uses Spans if the feature level allows them. Otherwise it uses Ranges, which may cover at most
-// MaxDeferred messages in total. Both lists are ascending and disjoint.
-type Kept struct {
-	Spans  []Span
-	Ranges []Range
-}
-
-// SeekKeeping is like Seek, except that the delayed messages listed in kept stay unfinished and are still delivered.
-// The reset is one record, so it is atomic across a crash.
+// SeekKeeping is like Seek, except that the delayed messages in the kept spans stay unfinished and are still delivered.
+// The spans are ascending and disjoint. The reset is one record, so it is atomic across a crash.
 //
 // SeekKeeping needs no item kind of its own. It starts the cursor just before the first kept message, and then skips
-// the messages that are not kept. If kept has spans, it writes one ADOPT per span. If kept has ranges, it writes a
-// placeholder DELIVER for each range and a DROP for each gap, and the messages in the gaps count as dropped.
-func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
+// the messages that are not kept, with one ADOPT per span.
+func (c *Cursor) SeekKeeping(floor Sequence, kept []Span) {
 	w := recordWriter{buf: []byte{recordVersion1}, maxBufBytes: math.MaxInt}
 	start := floor
-	switch {
-	case len(kept.Spans) > 0:
-		start = kept.Spans[0].First - 1
-		w.putKeptSpans(c.key, kept.Spans, floor+1)
-	case len(kept.Ranges) > 0:
-		start = kept.Ranges[0].First - 1
-		w.putKeptRanges(c.key, kept.Ranges, floor+1)
+	if len(kept) > 0 {
+		start = kept[0].First - 1
+		w.putKeptSpans(c.key, kept, floor+1)
 	}
 	c.Seek(start)
 	c.eventQueue.encodedSeekKeepingItems, c.eventQueue.seekKeepingRecordVersion = w.buf[1:], w.buf[0]
@@ -43,23 +30,6 @@ func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 		next = spans[i].First
 	}
 	w.putSpanEvents(k, &events)
-}
-
-// putKeptRanges writes a DELIVER item for each range, so that its messages stay unfinished. It writes a DROP item for
-// the gap after each range. The last gap ends just before the sequence next.
-func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
-	for i, r := range ranges {
-		w.putDelivers(k, []deliveredRange{{seqRange: seqRange{r.First, uint32(r.Last - r.First + 1)}}}, 0)
-		end := next
-		if i+1 < len(ranges) {
-			end = ranges[i+1].First
-		}
-		var gap []seqRange
-		for from := r.Last + 1; from < end; from = gap[len(gap)-1].last() + 1 {
-			gap = append(gap, seqRange{from, uint32(min(end-from, math.MaxUint32))})
-		}
-		w.putRangesItem(KindDrop, k, &gap)
-	}
 }
 
 // Untried reports whether the cursor has already reached the delayed message seq, and the message still waits for its

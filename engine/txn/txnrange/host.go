@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
@@ -27,10 +26,6 @@ func (h machineHost) WallMs() uint64 {
 
 func (h machineHost) AgingMs(kept time.Duration) uint64 {
 	return h.service.clock.AgeReferenceMs(h.WallMs(), uint64(kept.Milliseconds()))
-}
-
-func (h machineHost) AllowsV2() bool {
-	return h.service.topics.FeatureLevel() >= feature.KafkaTransactionsV2.Level
 }
 
 func (h machineHost) Write(change kafkatxn.Write) {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -286,11 +285,6 @@ func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 		held < j.maxRanges+j.maxRanges/rangeReserveDivisor &&
 			j.index.rangeCountByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
-	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
-		return port.NewRefusal(protocol.CodeTxLimit, fmt.Sprintf(
-			"the shard has %d open or aborted transaction ranges, "+
-				"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
-			j.maxRanges))
 	case j.index.abortedCount > j.pageWriter.limits.maxLedgerRanges:
 		return port.NewRefusal(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/producer"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -53,13 +52,13 @@ func TestPage_AMillionHaveFewRoots(t *testing.T) {
 	}
 }
 
-// atLevel sets the feature level, and adds a second topic.
-func (x *rig) atLevel(f feature.Feature) *rig {
+// withPages lets aborted ranges move to pages, and adds a second topic.
+func (x *rig) withPages() *rig {
+	x.pageWriter.limits = tinyLimits
 	meta := metadata.NewState()
 	if err := errors.Join(
 		meta.Apply(1, 1, &metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"}),
 		meta.Apply(2, 2, &metadata.TopicCreated{Topic: 2, Partitions: 1, Name: "other"}),
-		meta.Apply(3, 3, &metadata.FeatureLevel{Level: uint16(f.Level)}),
 	); err != nil {
 		x.t.Fatal(err)
 	}
@@ -68,7 +67,7 @@ func (x *rig) atLevel(f feature.Feature) *rig {
 }
 
 func (x *rig) restartWithPages() *rig {
-	next := x.restart().atLevel(feature.AbortedRanges)
+	next := x.restart().withPages()
 	next.control = x.control
 	next.settle()
 	return next
@@ -114,7 +113,7 @@ func (x *rig) want(id int64, seq wal.Sequence, want bool, wantErr error) {
 func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 	answers, highest := 0, uint8(0)
 	for seed := range uint64(40) {
-		rng, x := rand.New(rand.NewPCG(seed, 0)), newRig(t, nil, Extent{Start: 1, Last: 1}).atLevel(feature.AbortedRanges)
+		rng, x := rand.New(rand.NewPCG(seed, 0)), newRig(t, nil, Extent{Start: 1, Last: 1}).withPages()
 		type message struct {
 			txn kafkatxn.Txn
 			seq wal.Sequence
@@ -182,15 +181,14 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 	}
 }
 
-func TestPages_AFullTableStopsOnlyItsTopicAndDrainsAtTheNextLevel(t *testing.T) {
-	x, txn := newRig(t, nil, Extent{}).atLevel(feature.KafkaTransactions), kafkatxn.Txn{Producer: 100}
+func TestPages_AFullTableStopsOnlyItsTopicUntilItHasDrained(t *testing.T) {
+	x, txn := newRig(t, nil, Extent{}), kafkatxn.Txn{Producer: 100}
 	x.maxRanges = 32
 	x.abortEach(32)
-	if _, err := x.begin(txn, testPartition); !errors.Is(err, protocol.CodeTxLimit) || len(x.control) > 0 {
-		t.Fatalf("in the topic that has filled the table: error %v, with %d pages", err, len(x.control))
+	x.withPages()
+	if refusal := x.checkCapacity(2, 32); refusal != nil {
+		t.Fatalf("in another topic: %v", refusal)
 	}
-	x.mustBegin(txn, kafkatxn.Partition{Topic: 2})
-	x.atLevel(feature.AbortedRanges)
 	if _, err := x.begin(txn, testPartition); !errors.Is(err, protocol.CodeBackpressure) {
 		t.Fatalf("while the table drains: %v", err)
 	}
@@ -206,7 +204,7 @@ func TestPages_OnAFullDiskTheRowsStayAndAbortsWork(t *testing.T) {
 	x.abortEach(5)
 	x.mustBegin(txn, testPartition)
 	x.extent.Last++
-	x.atLevel(feature.AbortedRanges)
+	x.withPages()
 	if !x.turn(port.NewRefusal(protocol.CodeStorageHighWatermark, "")) {
 		t.Fatal("no page was tried")
 	}
@@ -227,7 +225,7 @@ func TestPages_OnAFullDiskTheRowsStayAndAbortsWork(t *testing.T) {
 }
 
 func TestPages_ALostPageIsAnErrorOnlyForItsMessages(t *testing.T) {
-	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
+	x := newRig(t, nil, Extent{}).withPages()
 	x.abortEach(6) // the pages are at 4 and 8
 	delete(x.control, 8)
 	x.extent.Last = 5
@@ -240,7 +238,7 @@ func TestPages_ALostPageIsAnErrorOnlyForItsMessages(t *testing.T) {
 }
 
 func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
-	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
+	x := newRig(t, nil, Extent{}).withPages()
 	x.abortEach(3)
 	x.trim(4)
 	if !x.rows().AnyControl(4, 4) {
@@ -260,7 +258,7 @@ func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
 
 // The messages become readable when their topic is recovered, or their partition is added again.
 func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
-	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
+	x := newRig(t, nil, Extent{}).withPages()
 	x.abortEach(4) // a page and a row
 	x.extent.MissingFromMetadata = true
 	x.topics.Load(metadata.NewState())
@@ -272,7 +270,7 @@ func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
 	x.mustBegin(kafkatxn.Txn{}, added)
 	x.extent.Last++
 	x.end(kafkatxn.Txn{}, false)
-	x.atLevel(feature.AbortedRanges).settle()
+	x.withPages().settle()
 	if x.index.abortedCount != 1 { // the topic now has one partition
 		t.Error("the range of the added partition is forgotten")
 	}

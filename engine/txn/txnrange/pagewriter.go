@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -39,8 +38,7 @@ type pageWriter struct {
 
 // writeIfDue starts to write pages if the ledger holds too many aborted ranges. It returns when to call it again, or 0.
 func (x *pageWriter) writeIfDue(now time.Duration) time.Duration {
-	if x.writeInFlight || x.index.abortedCount <= x.limits.maxLedgerRanges ||
-		x.topics.FeatureLevel() < feature.AbortedRanges.Level {
+	if x.writeInFlight || x.index.abortedCount <= x.limits.maxLedgerRanges {
 		return 0
 	}
 	if now >= x.resumeAt {

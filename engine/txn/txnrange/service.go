@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/port"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -99,12 +98,8 @@ func (s *Service) StartLeading() (errs map[int]error) {
 }
 
 // WithMachine runs f with exclusive access to the transaction coordinator. It returns an error instead if this node
-// does not lead, or if the feature level is too low. Any goroutine may call it.
-func (s *Service) WithMachine(f func(*kafkatxn.Machine)) error {
-	err := s.topics.FeatureLevel().Require(feature.KafkaTransactions)
-	if err != nil {
-		return err
-	}
+// does not lead. Any goroutine may call it.
+func (s *Service) WithMachine(f func(*kafkatxn.Machine)) (err error) {
 	s.withLock(func() {
 		if s.machine == nil {
 			err = port.NewRefusal(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -95,6 +96,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	}
 	x.startApplyingRanges()
 	x.becomeLeader()
+	x.pageWriter.limits.maxLedgerRanges = math.MaxInt // see withPages
 	return x
 }
 

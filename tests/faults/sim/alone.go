@@ -51,8 +51,8 @@ type survivor struct {
 
 // continueAlone tries a node by itself, after removing the journal of a shard unless that is noJournalLost.
 func (s *scenario) continueAlone(h *host, shard int) {
-	if h.victim || s.upgrade.fromBase {
-		return // damage excuses any error, and level 1 has no FETCH
+	if h.victim {
+		return // damage excuses any error
 	}
 	what := continuedAlone
 	if shard != noJournalLost {

@@ -28,7 +28,7 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 	for _, from := range trunk.hosts {
 		h := newHost(w, from.id, w.log)
 		h.disk, h.clock, h.victim = from.disk.Clone(), from.clock, from.victim
-		h.old, h.previous = from.old, from.previous
+		h.previous = from.previous
 		h.disk.SetTiming(simdisk.Options{Now: w.trueTime, Latency: h.latency})
 		h.full(0)
 		b.guard(h)

@@ -81,9 +81,7 @@ func (w *world) dial(h *host) *session {
 	} else {
 		s.in = h.standalone.NewIngress()
 	}
-	if !h.old {
-		s.features = h.process().Handshake().Features
-	}
+	s.features = h.process().Handshake().Features
 	return s
 }
 

@@ -86,7 +86,7 @@ func compactedMessage(n uint64) batch.Message {
 	return m
 }
 
-// begin declares the topic, which succeeds only at feature level 3.
+// begin declares the topic.
 func (x *compacted) begin(s *scenario) {
 	w, lagMs := s.w, 300
 	if w.follows(plotLostJournal) || w.follows(plotFullFollower) {

@@ -56,8 +56,6 @@ type host struct {
 	arrived []func()
 	// victim: its disk may be damaged.
 	victim bool
-	// old: it runs the first release, which supports only feature level 1.
-	old bool
 	// previous: it runs the release before this one, which supports previousLevel.
 	previous bool
 	// alone: its peers setting lists only itself.
@@ -68,6 +66,8 @@ type host struct {
 	said      map[logevent.ID]bool
 	deletions *deletionCheck
 	fileOrder fileOrderCheck
+	// onDiskOp, if set, is called before each disk operation of a node takes effect.
+	onDiskOp func(*ring.Op)
 	// broken: the process says that its disk has failed.
 	broken bool
 	// wiped: its disk was replaced by an empty one.
@@ -212,9 +212,7 @@ func (h *host) engineOptions(dir string) engine.Options {
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}
-	if h.old {
-		o.MaxFeatureLevel = 1
-	} else if h.previous {
+	if h.previous {
 		o.MaxFeatureLevel = previousLevel
 	}
 	if h.w.scrubs {
@@ -275,6 +273,9 @@ func (h *host) start() {
 func (h *host) beforeDiskOp(op *ring.Op) {
 	h.fileOrder.before(op)
 	h.deletions.before(op)
+	if h.onDiskOp != nil {
+		h.onDiskOp(op)
+	}
 }
 
 // kill ends the process at once; the disk keeps what the kernel had.

@@ -80,7 +80,7 @@ func importSetting(state string) string {
 	return fmt.Sprintf(`"import":{"cluster_id":"source","state":%q,"topic_id":"%032x"}`, state, 1)
 }
 
-// beginImport declares the topic, which succeeds only from feature level 5, and then starts the clients.
+// beginImport declares the topic and then starts the clients.
 func (s *scenario) beginImport() {
 	w := s.w
 	l := &importLoad{s: s, w: w, removes: w.chance(0.6), stored: map[place]bool{}, delivered: map[place]bool{}}
@@ -93,9 +93,6 @@ func (s *scenario) beginImport() {
 		if err := res.Decode(b); err != nil {
 			w.fail("malformed response to DECLARE: %v", err)
 			return
-		}
-		if slices.ContainsFunc(w.hosts, func(h *host) bool { return h.old }) {
-			w.fail("an import has begun although a node runs the first release")
 		}
 		s.imported, l.topic = l, res.TopicID
 		if !l.removes {

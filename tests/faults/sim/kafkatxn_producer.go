@@ -158,7 +158,7 @@ func (p *kafkaProducer) rival() {
 
 func (p *kafkaProducer) next() {
 	p.tx, p.added, p.firstEpoch = p.l.newTx(), map[place]bool{}, 0
-	p.began, p.v2 = p.w.now, p.modern && !p.l.s.upgrade.pending
+	p.began, p.v2 = p.w.now, p.modern
 	p.w.after(p.w.between(0, 100*time.Millisecond), p.produce)
 }
 

@@ -14,13 +14,12 @@ const (
 
 	shortLease, longLease = 200 * time.Millisecond, 3 * time.Second
 
-	leaseShortened   = "node restarts with a shorter lease"
-	leaseLengthened  = "node restarts with a longer lease"
-	leaseLostOnDisk  = "node returns with an empty disk and a shorter lease"
-	leaseWithOldNode = "short lease beside a node of an older release"
+	leaseShortened  = "node restarts with a shorter lease"
+	leaseLengthened = "node restarts with a longer lease"
+	leaseLostOnDisk = "node returns with an empty disk and a shorter lease"
 )
 
-var leaseSituations = []string{leaseShortened, leaseLengthened, leaseLostOnDisk, leaseWithOldNode}
+var leaseSituations = []string{leaseShortened, leaseLengthened, leaseLostOnDisk}
 
 func (w *world) drawLease() time.Duration {
 	leases := [...]time.Duration{shortLease, shortLease, 500 * time.Millisecond, replica.DefaultLease, longLease}
@@ -101,17 +100,12 @@ func (s *scenario) moveLeadership(h *host) {
 // leaseChanges is a cluster whose nodes change their leases.
 type leaseChanges struct {
 	s *scenario
-	// withOldNode means that node 1 runs an older release, with the default lease. The others' are then at most that.
-	withOldNode bool
 }
 
 func runLeaseChanges(w *world) {
-	c := &leaseChanges{withOldNode: w.chance(0.25)}
+	c := &leaseChanges{}
 	w.checksWritable = true
-	c.s = formIdleCluster(w, func(h *host) { h.old, h.lease = c.withOldNode && h.id == 1, replica.DefaultLease })
-	if c.withOldNode {
-		w.count(leaseWithOldNode)
-	}
+	c.s = formIdleCluster(w, func(h *host) { h.lease = replica.DefaultLease })
 	for range leaseEpisodes {
 		c.s.awaitHealthy()
 		if w.failed == "" {
@@ -121,16 +115,10 @@ func runLeaseChanges(w *world) {
 	c.s.awaitHealthy()
 }
 
-// restart ends a host's process and starts one with the given lease, as far as the run allows that lease.
+// restart ends a host's process and starts one with the given lease.
 func (c *leaseChanges) restart(h *host, end func(*host), lease time.Duration) {
 	end(h)
-	switch {
-	case h.old:
-	case c.withOldNode:
-		h.setLease(min(lease, replica.DefaultLease))
-	default:
-		h.setLease(lease)
-	}
+	h.setLease(lease)
 	h.start()
 }
 

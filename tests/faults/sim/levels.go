@@ -8,46 +8,42 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Some runs start with nodes of the first release or of the previous one, and so at that feature level. Rolling
-// restarts move them between versions until an operator asks to finalize.
+// Some runs start with nodes of the previous release, and so at its feature level. Rolling restarts move them between
+// versions until an operator asks to finalize.
 
 const (
 	previousLevel = uint16(feature.Newest - 1)
 
 	previousLevelKept = "run stays at the previous feature level"
-	previousLevelLeft = "upgrade from the previous level finalized"
 )
 
 // upgrade is the state of such a run.
 type upgrade struct {
 	// reversible: nobody has asked to finalize, so nodes may be rolled back.
 	reversible bool
-	// fromBase: the run began at level 1.
-	fromBase bool
 	// pending: no leader has confirmed the newest level yet.
 	pending bool
 }
 
-// beginAtOlderLevel runs before the nodes start.
-func (s *scenario) beginAtOlderLevel(base bool) {
+// beginAtPreviousLevel runs before the nodes start.
+func (s *scenario) beginAtPreviousLevel() {
 	w := s.w
-	s.upgrade = upgrade{reversible: true, fromBase: base, pending: true}
+	s.upgrade = upgrade{reversible: true, pending: true}
 	certain := w.hosts[w.rng.IntN(len(w.hosts))]
 	for _, h := range w.hosts {
-		older := w.chance(0.3) || h == certain
-		h.old, h.previous = older && base, older && !base
+		h.previous = w.chance(0.3) || h == certain
 	}
 	if w.chance(0.7) {
 		w.after(w.between(time.Second, 5*time.Second), s.upgradeAndFinalize)
-	} else if !base {
+	} else {
 		w.count(previousLevelKept)
 	}
 }
 
-// install gives a stopped node the run's older release, or the current one.
-func (s *scenario) install(h *host, older bool) {
-	if older != (h.old || h.previous) {
-		h.old, h.previous = older && s.upgrade.fromBase, older && !s.upgrade.fromBase
+// install gives a stopped node the previous release, or the current one.
+func (s *scenario) install(h *host, previous bool) {
+	if previous != h.previous {
+		h.previous = previous
 		s.w.count(versionChanged)
 	}
 }
@@ -58,7 +54,7 @@ func (s *scenario) upgradeAndFinalize() {
 	s.upgrade.reversible = false
 	for _, h := range w.hosts {
 		w.after(w.between(0, 2*time.Second), func() {
-			if (h.old || h.previous) && !s.quiet {
+			if h.previous && !s.quiet {
 				h.stop()
 				s.install(h, false)
 				w.after(w.between(50*time.Millisecond, 300*time.Millisecond), h.start)
@@ -72,9 +68,6 @@ func (s *scenario) upgradeAndFinalize() {
 			if res.Decode(b) == nil && res.Level > previousLevel {
 				s.upgrade.pending = false
 				w.count(upgradeFinalized)
-				if !s.upgrade.fromBase {
-					w.count(previousLevelLeft)
-				}
 			} else {
 				w.after(300*time.Millisecond, ask) // the leader was an old node
 			}
@@ -83,15 +76,39 @@ func (s *scenario) upgradeAndFinalize() {
 	ask()
 }
 
-// checkLevelPersisted runs when a leader has finalized a level: by then the first release must refuse every node's data.
-func (w *world) checkLevelPersisted() {
-	const versionOffset = 4
+// checkLevelBarrier checks that no leader serves before feature.Oldest is committed. Call it only while all journals
+// work, because a leader that cannot commit serves reads.
+func (s *scenario) checkLevelBarrier() {
+	if h := s.serving(); h != nil && h.node.View().Registry.FeatureLevel() < uint16(feature.Oldest) {
+		s.w.fail("node %d serves below the oldest feature level", h.id)
+	}
+}
+
+// checkLevelPersisted runs when a leader has finalized a level. By then every node must have persisted it, or a
+// majority if it is feature.Oldest.
+func (w *world) checkLevelPersisted(level uint16) {
+	mayLack := 0
+	if level == uint16(feature.Oldest) {
+		mayLack = len(w.hosts) / 2
+	}
 	for _, h := range w.hosts {
-		if h.victim {
+		if h.victim || h.persistedLevel() >= level {
 			continue
 		}
-		if state := h.disk.ReadFile("/data/" + wal.ReplicaStateName); h.old || len(state) <= versionOffset || state[versionOffset] < 2 {
-			w.fail("a feature level was finalized that node %d has not persisted", h.id)
+		if mayLack--; mayLack < 0 {
+			w.fail("feature level %d was finalized, which node %d has not persisted", level, h.id)
 		}
 	}
+}
+
+// persistedLevel returns the feature level in a node's state file.
+func (h *host) persistedLevel() (level uint16) {
+	const path = "/data/" + wal.ReplicaStateName
+	_ = wal.InspectBytes(path, h.disk.ReadFile(path), func(f wal.Finding) error { // an unreadable file has no level
+		if slot, ok := f.(*wal.ReplicaFound); ok {
+			level = max(level, slot.State.Level)
+		}
+		return nil
+	})
+	return level
 }

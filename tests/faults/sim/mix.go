@@ -2,8 +2,8 @@ package sim
 
 // mix is the configuration and the optional workloads of a run.
 type mix struct {
-	// A cluster starts at feature level 1, at the previous release's level, or else at the newest.
-	baseLevel, previousLevel bool
+	// previousLevel: the cluster starts at the previous release's feature level, and not at the newest.
+	previousLevel bool
 	// reuse: there are so few topic ids that most optional topics do not fit.
 	reuse bool
 
@@ -24,7 +24,7 @@ type mix struct {
 func (w *world) drawMix() mix {
 	kind, imports := w.rng.IntN(5), w.seed%importRuns == importSeed
 	return mix{
-		baseLevel: kind == 0, reuse: kind == 1 && !imports, previousLevel: w.chance(0.3),
+		reuse: kind == 1 && !imports, previousLevel: w.chance(0.3),
 		victim: w.chance(0.5), smallDisks: w.chance(0.3), scrubs: w.chance(0.15),
 		jobs: w.chance(0.5), aging: w.chance(0.3) || w.timers, search: w.chance(0.4), transactions: w.chance(0.5),
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),

@@ -60,7 +60,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"trim-on-other-journal":       {2, plotRuns},
 	"discard-before-repair":       {3, plotRuns},
 	"level-not-persisted":         {90, 1},
-	"runs-below-level":            {262, writeOnceRuns},
+	"serves-below-level":          {1, 1},
 	"announcement-ignored":        {78, 1},
 	"catchup-keeps-old-topics":    {11, plotRuns},
 	"write-split":                 {591, plotRuns},

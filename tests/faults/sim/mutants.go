@@ -108,7 +108,7 @@ var Mutants = []Mutant{
 	{"discard-before-repair", "a damaged partition is discarded before its replacement arrives",
 		unreplaced + ".* of orders"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
-	{"runs-below-level", "a node writes run files before their feature level is finalized", "has run files below"},
+	{"serves-below-level", "a new leader serves before the oldest feature level is committed", "serves below the oldest"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
 	{"write-split", "a transaction's message and its outcome are in different rounds", `transaction \d+ (appears \d+ times|has two outcomes)`},

@@ -70,11 +70,8 @@ func newNetwork(w *world) *network {
 
 func (n *network) conn(from, to replica.NodeID, i connIndex) *conn { return &n.conns[from-1][to-1][i] }
 
-// logLink returns which logs share a connection with log. With the older release, all of them do.
+// logLink returns which logs share a connection with log.
 func (n *network) logLink(a, b replica.NodeID, log int) peerwire.LogLink {
-	if n.host(a).old || n.host(b).old {
-		return peerwire.LogLink{}
-	}
 	return peerwire.LogLinkFor(peerwire.NewestVersion(), log)
 }
 
@@ -256,9 +253,6 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 	return l.n.send(l.h.id, to, controlConn, func(h *host) {
 		c := *m
 		c.Ends, c.Commits = slices.Clone(m.Ends), slices.Clone(m.Commits)
-		if l.h.old || h.old {
-			c.Level, c.MaxLevel, c.Lease, c.Heartbeat = 0, 0, 0, 0 // the first release's protocol has none of them
-		}
 		h.node.Message(l.h.id, &c)
 	})
 }

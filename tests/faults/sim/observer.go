@@ -117,7 +117,7 @@ var requiredSituations = []string{
 	runFileLinked, crashWithRuns, aheadOfDisk, crashWhileAhead, slowLeaderLeft,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
-	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
+	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept,
 	writeOutlivedProcess, startedBeforeWrite, fileShrunk, snapshotCompared, removalCompared, readAfterOK,
 	writebackSpread,
 }
@@ -162,7 +162,12 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 		case logevent.JournalRecycled:
 			h.deletions.due = true
 		case logevent.LevelFinalized:
-			h.w.checkLevelPersisted()
+			r.Attrs(func(a slog.Attr) bool {
+				if a.Key == "feature_level" {
+					h.w.checkLevelPersisted(uint16(a.Value.Uint64()))
+				}
+				return true
+			})
 		case logevent.NodeDiskFailed:
 			h.broken = true
 		}

@@ -53,7 +53,7 @@ func (a *searchAnswer) matches(n uint64) bool {
 	return bytes.Equal(a.query.Term, searchKey(n))
 }
 
-// begin declares the topic, which succeeds only at feature level 2.
+// begin declares the topic.
 func (x *searches) begin(s *scenario) {
 	x.s, x.stored = s, map[uint64]uint64{}
 	d := protocol.Declare{Topic: []byte(searchTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings, Settings: []byte(`{"index":true}`)}

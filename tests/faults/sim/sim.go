@@ -152,20 +152,20 @@ func (s *scenario) run(o Options) {
 	m := w.drawMix()
 	p, plotted := plots[w.seed%plotRuns]
 	if plotted { // these would get in its way
-		m.baseLevel, m.reuse, m.victim, m.smallDisks, w.files = false, false, false, false, false
+		m.reuse, m.victim, m.smallDisks, w.files = false, false, false, false
 		m.clocks = false
 	}
 	if p.needs != nil {
 		p.needs(w, &m)
 	}
 	if m.operator && !plotted { // it needs the newest feature level, and a topic
-		m.baseLevel, m.previousLevel, m.reuse = false, false, false
+		m.previousLevel, m.reuse = false, false
 	}
-	if m.baseLevel || m.previousLevel {
-		s.beginAtOlderLevel(m.baseLevel)
+	if m.previousLevel {
+		s.beginAtPreviousLevel()
 	}
-	// Plots are timed for the default lease, and the first release needs equal ones.
-	w.changesLeases = w.seed%leaseRuns == leaseSeed && !plotted && !m.baseLevel
+	// Plots are timed for the default lease.
+	w.changesLeases = w.seed%leaseRuns == leaseSeed && !plotted
 	w.checksWritable = w.changesLeases
 	w.tiny = (m.kafka || m.compaction) && w.chance(0.5)
 	w.scrubs = m.scrubs
@@ -252,7 +252,7 @@ func (s *scenario) beginLoad(m mix) {
 			g.join(s.r)
 		}
 	}
-	if !s.upgrade.fromBase && m.jobs {
+	if m.jobs {
 		s.beginJobs()
 	}
 	if m.smallDisks {
@@ -281,7 +281,7 @@ func (s *scenario) beginLoad(m mix) {
 	if w.topicIDs == 0 && m.resize {
 		s.resized.begin(s)
 	}
-	if w.topicIDs == 0 && m.kafka && !s.upgrade.fromBase {
+	if w.topicIDs == 0 && m.kafka {
 		s.beginKafkaTransactions()
 	}
 	if w.files {
@@ -293,13 +293,13 @@ func (s *scenario) beginLoad(m mix) {
 	if m.steady {
 		s.beginSteady()
 	}
-	if m.queues && !s.upgrade.fromBase && w.topicIDs == 0 {
+	if m.queues && w.topicIDs == 0 {
 		s.beginQueues()
 	}
-	if m.workers && !s.upgrade.fromBase && w.topicIDs == 0 {
+	if m.workers && w.topicIDs == 0 {
 		s.workers = &workerLoad{s: s}
 	}
-	if m.clocks && !s.upgrade.fromBase && w.topicIDs == 0 {
+	if m.clocks && w.topicIDs == 0 {
 		s.beginArchive()
 	}
 	if m.imports && w.topicIDs == 0 {
@@ -338,7 +338,10 @@ func (s *scenario) declare() bool {
 		w.after(200*time.Millisecond, try)
 	}
 	try()
-	w.run(w.now+30*time.Second, func() bool { return done })
+	w.run(w.now+30*time.Second, func() bool {
+		s.checkLevelBarrier()
+		return done
+	})
 	if !done && w.failed == "" {
 		w.fail("the cluster did not form, or does not accept DECLARE")
 	}

@@ -111,7 +111,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		7010470:  "the check expects a size limit to spare the last messages of one of several producers",
 		7015383:  "a node that is killed before it stores the time takes a jump of its clock for the true time",
 		7019917:  "the check expects messages to age while the only two nodes disagree about the time",
-		7118081:  "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
+		7118081:  "a leader with a hung disk says that a committed sequence is beyond the end",
 		8005121:  "a survivor whose metadata lacks the topic of its parcels must report the loss and keep its segments",
 		75000522: "the same for the timer store, where retention must not end the loss",
 		8201717:  "a node that resumes from a pause must take no clock step from a report that waited for it",

@@ -22,8 +22,6 @@ import (
 type Shard struct {
 	Dir     string
 	Journal int
-	// IndexTimes is wal.StoreOptions.IndexTimes.
-	IndexTimes bool
 }
 
 // State is everything that Commit writes.

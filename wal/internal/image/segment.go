@@ -47,7 +47,7 @@ func (s Shard) WriteSegment(id format.StreamID, base format.Sequence, records So
 		return Segment{}, err
 	}
 	w.index.Finish()
-	w.index.StoresTimes = s.IndexTimes
+	w.index.StoresTimes = true
 	index := make([]byte, format.IndexSize(&w.index.SegIndex))
 	format.PutIndex(index, id, base, &w.index.SegIndex)
 	return w.segment, writeFile(indexPath, index)

@@ -81,7 +81,7 @@ type splitter struct {
 	window *Window
 }
 
-// AllowRunFiles turns the use of run files on or off. The owner turns it on if the feature level permits them and the
+// AllowRunFiles turns the use of run files on or off. The owner turns it on if the
 // disk has ample space.
 func (j *Journal) AllowRunFiles(allowed bool) { j.splitter.runFilesAllowed = allowed }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/health"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
@@ -70,23 +69,7 @@ func (b *broker) openBackend(ctx context.Context) error {
 		return fmt.Errorf("opening %s: %w", b.config.DataDir, err)
 	}
 	b.backend = standalone{e}
-	awaitWritable(ctx, e)
 	return nil
-}
-
-// writableTimeout bounds awaitWritable, so that a broker whose disk is full or slow still starts.
-const writableTimeout = 5 * time.Second
-
-// awaitWritable waits until a new or upgraded engine has committed its feature level. Until then it refuses some
-// requests, and the clients of a standalone broker have no other node to turn to.
-func awaitWritable(ctx context.Context, e *engine.Engine) {
-	ctx, cancel := context.WithTimeout(ctx, writableTimeout)
-	defer cancel()
-	for !e.View().Writable && e.Health().Failure == "" {
-		if ctxtime.Sleep(ctx, time.Millisecond) != nil {
-			return
-		}
-	}
 }
 
 // standalone is the backend of a broker without peers.

@@ -11,7 +11,6 @@ import (
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/gateway/httpapi"
@@ -21,9 +20,6 @@ import (
 
 // autoRocketMQAddr is a variable so that tests can use a free port.
 var autoRocketMQAddr = config.AutoRocketMQAddr
-
-// rocketMQFeature has the level of order per key, which the listener's groups use.
-var rocketMQFeature = feature.Feature{Name: "the RocketMQ listener", Level: 3}
 
 // rocketMQDrainTimeout is how long the calls in progress may take at shutdown. It is the clients' default deadline.
 const rocketMQDrainTimeout = 3 * time.Second
@@ -35,14 +31,6 @@ func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 		return nil, nil
 	}
 	auto := c.ListenRocketMQ == config.Auto
-	if b.node == nil { // a new cluster learns its level later
-		if err := b.rocketMQUsable(); err != nil {
-			b.log.Warn("RocketMQ clients are not served", logevent.RocketMQLevelTooLow.Attr(), "error", err)
-			if auto {
-				return nil, nil
-			}
-		}
-	}
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*native.Server).RocketMQDialer}
 	dialer.options = []goclient.Option{goclient.WithBackoff(50*time.Millisecond, time.Second)} // calls have seconds
 	o := rocketmq.Options{
@@ -94,9 +82,8 @@ func (l rocketMQListener) stop(*slog.Logger) {
 var errNotJoined = errors.New("this node has not joined its cluster yet")
 
 func (b *broker) rocketMQUsable() error {
-	id := b.backend.Handshake()
-	if b.node != nil && id.ClusterID == [16]byte{} {
+	if b.node != nil && b.backend.Handshake().ClusterID == [16]byte{} {
 		return errNotJoined
 	}
-	return feature.Level(id.FeatureLevel).Require(rocketMQFeature)
+	return nil
 }

@@ -21,9 +21,8 @@ func KafkaTransactions(s coord.KafkaTxStats) (remarks []string) {
 		remarks = append(remarks,
 			fmt.Sprintf("a Kafka transaction has held back consumers for over %.0f minutes", longTransaction.Minutes()))
 	}
-	// From feature level 4, aborted ranges move to disk long before they reach the warning.
-	const advice = `below feature level 4, run "mortarmq cluster finalize" or purge topics with aborted transactions; ` +
-		"otherwise end open transactions, free disk space or repair quarantined partitions"
+	// Aborted ranges normally move to disk long before they reach the warning.
+	const advice = "end open transactions, free disk space or repair quarantined partitions"
 	switch {
 	case s.Ranges >= s.MaxRanges:
 		remarks = append(remarks,

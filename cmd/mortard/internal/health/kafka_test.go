@@ -13,7 +13,7 @@ func TestHealth_WarnsOfLongKafkaTransactionsAndOfTheirLimit(t *testing.T) {
 		"":                     {OldestOpen: 15 * time.Minute, Ranges: 74, MaxRanges: 100},
 		"for over 15 minutes":  {OldestOpen: 16 * time.Minute, MaxRanges: 100},
 		"near their limit":     {Ranges: 75, MaxRanges: 100},
-		"cluster finalize":     {Ranges: 75, MaxRanges: 100},
+		"free disk space":      {Ranges: 75, MaxRanges: 100},
 		"new ones are refused": {Ranges: 100, MaxRanges: 100},
 	} {
 		if got := strings.Join(KafkaTransactions(s), "; "); !strings.Contains(got, want) || (want == "" && got != "") {

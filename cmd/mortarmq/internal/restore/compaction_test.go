@@ -37,7 +37,6 @@ func (b *broker) update(keys, value string, survivors uint64) {
 
 func TestRestore_ACompactedTopicKeepsItsSurvivorsAndGoesOn(t *testing.T) {
 	source := openBroker(t, t.TempDir())
-	await.True(t, "the feature level is 3", func() bool { return source.e.View().Registry.FeatureLevel() >= 3 })
 	source.request(protocol.OpDeclare, (&protocol.Declare{
 		Topic: []byte("t"), Partitions: 2, Flags: protocol.DeclareFlagSettings,
 		Settings: []byte(`{"compact":true,"compact_max_lag_ms":1}`),

@@ -36,8 +36,6 @@ type receipt struct {
 type segment struct {
 	wal.ImageSegment
 	Source string `json:"source"`
-	// IndexTimes is set if its index has a format that a backup below feature level 6 must not leave behind.
-	IndexTimes bool `json:"index_times,omitempty"`
 }
 
 func newReceipt(b *backup.Backup, shards engine.ShardCount) receipt {

@@ -59,7 +59,6 @@ type Options struct {
 
 // Result describes a finished restore.
 type Result struct {
-	// ClusterID is zero for a standalone broker at feature level 1, which has none.
 	ClusterID replica.ClusterID
 	// Copied and Kept are the bytes of messages that this run wrote, and that an earlier one had written.
 	Copied, Kept int64
@@ -185,15 +184,15 @@ func (r *restorer) checkTarget(states []wal.ImageState) (map[string]segment, err
 func (r *restorer) identity() engine.RestoredIdentity {
 	b := r.backup
 	id := engine.RestoredIdentity{
-		Node: r.opts.Node, Shards: int(r.shards), Level: b.FeatureLevel, Epoch: r.aboveEpoch,
+		Node: r.opts.Node, Shards: int(r.shards), Epoch: r.aboveEpoch,
+		Level: max(b.FeatureLevel, uint16(feature.Oldest)), // the broker raises older metadata when it starts
 	}
-	if standalone := id.Node == 0; !standalone || b.FeatureLevel > uint16(feature.Base) {
-		sum := sha256.Sum256(fmt.Appendf(nil, "mortarmq restore %x %t %s", b.Digest, standalone, r.opts.ClusterName))
-		if r.splits() { // nodes that were split differently must refuse each other
-			sum = sha256.Sum256(fmt.Appendf(nil, "mortarmq split %x %d", sum, r.shards))
-		}
-		copy(id.Cluster[:], sum[:])
+	standalone := id.Node == 0
+	sum := sha256.Sum256(fmt.Appendf(nil, "mortarmq restore %x %t %s", b.Digest, standalone, r.opts.ClusterName))
+	if r.splits() { // nodes that were split differently must refuse each other
+		sum = sha256.Sum256(fmt.Appendf(nil, "mortarmq split %x %d", sum, r.shards))
 	}
+	copy(id.Cluster[:], sum[:])
 	return id
 }
 
@@ -311,11 +310,7 @@ func (r *restorer) commit(ctx context.Context, states []wal.ImageState) error {
 	return group.Wait()
 }
 
-func (r *restorer) shardOf(p partition) wal.Image {
-	shard := r.dir.Shard(p.shard)
-	shard.IndexTimes = feature.Level(r.backup.FeatureLevel) >= feature.TimeIndex.Level
-	return shard
-}
+func (r *restorer) shardOf(p partition) wal.Image { return r.dir.Shard(p.shard) }
 
 // plan takes over the segments that an earlier run made from the same bytes. It returns the pieces to copy and the paths to keep.
 func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[string]bool) {
@@ -325,8 +320,7 @@ func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[s
 			piece := piece{p, f}
 			path, index := r.shardOf(p).SegmentFiles(p.id, wal.Sequence(f.First))
 			old := earlier[piece.key()]
-			formatAllowed := !old.IndexTimes || r.shardOf(p).IndexTimes
-			if old.Source == f.SHA256 && formatAllowed && isComplete(path, index, old.Size) {
+			if old.Source == f.SHA256 && isComplete(path, index, old.Size) {
 				r.receipt.Segments[piece.key()] = old
 				r.result.Kept += f.Size
 				keep[path], keep[index] = true, true
@@ -376,7 +370,7 @@ func (r *restorer) copy(ctx context.Context, pieces []piece) error {
 func (r *restorer) record(p piece, written wal.ImageSegment, total int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256, r.shardOf(p.partition).IndexTimes}
+	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
 	r.result.Copied += p.file.Size
 	r.unsaved += p.file.Size
 	if r.unsaved >= receiptInterval*int64(len(r.receipt.Segments)) {

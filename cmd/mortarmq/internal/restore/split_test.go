@@ -26,7 +26,6 @@ func (b *broker) declare(m protocol.Declare) {
 func TestSplit_KeepsTopicsWithReusedIDsAndGoesOnCompacting(t *testing.T) {
 	const topicIDs = 4
 	source := openBroker(t, t.TempDir(), func(o *engine.Options) { o.TopicIDs = topicIDs })
-	await.True(t, "the feature level is 3", func() bool { return source.e.View().Registry.FeatureLevel() >= 3 })
 	for i := range topicIDs {
 		name := fmt.Append(nil, "deleted", i)
 		source.declare(protocol.Declare{Topic: name, Partitions: 1})

@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // Route serves a range of versions of one API key.
@@ -97,22 +96,10 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 	return nil, ErrUnknownTopicOrPartition
 }
 
-// RequireKafkaFeature returns an error unless the feature level allows Kafka clients to write.
-func (c *Call) RequireKafkaFeature() error {
-	level := feature.Base
-	if c.View.Registry != nil {
-		level = feature.Level(c.View.Registry.FeatureLevel())
-	}
-	return level.Require(feature.Kafka)
-}
-
 // CheckIsCoordinator returns 0 if this node can serve a request as the group coordinator, and otherwise the error code.
 func (c *Call) CheckIsCoordinator() int16 {
-	switch {
-	case !c.View.Writable, IsSecondary(&c.View):
+	if !c.View.Writable || IsSecondary(&c.View) {
 		return ErrNotCoordinator
-	case c.RequireKafkaFeature() != nil:
-		return ErrCoordinatorNotAvailable
 	}
 	return 0
 }

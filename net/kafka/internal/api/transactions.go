@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 )
 
@@ -20,15 +19,6 @@ const (
 	// leadershipPollInterval is how often a waiting request checks that this node still leads.
 	leadershipPollInterval = 100 * time.Millisecond
 )
-
-// RequireTransactionsFeature returns an error if this node leads and its feature level has no Kafka transactions. On a
-// follower it returns nil, because a follower's level may be out of date.
-func (c *Call) RequireTransactionsFeature() error {
-	if !c.View.Writable {
-		return nil
-	}
-	return feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaTransactions)
-}
 
 // AwaitLeader waits up to electionWait until a leader is known. franz-go fails a transaction as soon as one
 // FindCoordinator request fails, so that request should not fail during an election.
@@ -74,11 +64,10 @@ func (c *Call) DenyOtherUsersTxnID(id string) int16 {
 	return ErrTransactionalIDAuthorizationFailed
 }
 
-// AuthorizeTransaction returns 0 if transactions are enabled and the caller has a grant for its transactional id. It
-// does not check whether another user owns the id.
+// AuthorizeTransaction returns 0 if the caller has a grant for its transactional id. It does not check whether
+// another user owns the id.
 func (c *Call) AuthorizeTransaction(caller kafkatxn.Caller) int16 {
-	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
-	if !granted || c.RequireTransactionsFeature() != nil {
+	if !caller.Admin && !c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID}) {
 		return ErrTransactionalIDAuthorizationFailed // clients report this error without retrying
 	}
 	return 0

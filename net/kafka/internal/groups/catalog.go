@@ -43,8 +43,6 @@ type catalogStore struct {
 	table rowTable
 	// clusterID is stored in each member's row; see memberStore.clusterID.
 	clusterID [16]byte
-	// enabled reports whether the feature level allows writing to the table. It may become true while this node leads.
-	enabled func() bool
 }
 
 // consumerGroup is the state machine of a group of the consumer protocol, and its timer.

@@ -17,13 +17,10 @@ func (t *leaderTerm) loadCatalog() {
 	if t.catalog.usable() || t.ctx.Err() != nil {
 		return
 	}
-	var rows []coord.Row
-	var err error
-	if t.catalogStore.enabled() {
-		if rows, err = readAfterBarrier(t.ctx, t.catalogStore.table); err != nil {
-			t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
-			return
-		}
+	rows, err := readAfterBarrier(t.ctx, t.catalogStore.table)
+	if err != nil {
+		t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
+		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -40,7 +40,7 @@ func withCatalogRig(t *testing.T, f func(r catalogRig)) {
 
 func (r catalogRig) newLeader() {
 	r.failOver()
-	r.catalogStore = catalogStore{table: r, enabled: func() bool { return true }}
+	r.catalogStore = catalogStore{table: r}
 }
 
 // beat returns how many partitions a member is assigned, or the negated error code.

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
@@ -41,7 +40,7 @@ var failureMessages = map[reconcile.Code]string{
 
 func failureFor(code reconcile.Code) failure { return failure{int16(code), failureMessages[code]} }
 
-// ConsumerProtocolRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
+// ConsumerProtocolRoutes returns the handlers of the consumer protocol.
 func (co *Coordinator) ConsumerProtocolRoutes() []api.Route {
 	return []api.Route{api.NewRoute(0, 1, co.consumerHeartbeat), api.NewRoute(0, 1, co.describeConsumerGroups)}
 }
@@ -61,9 +60,6 @@ func (co *Coordinator) serveHeartbeat(
 		return invalidNameFailure("group.id", maxNameBytes)
 	} else if code != 0 {
 		return failure{code: code}
-	}
-	if err := feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaGroupTypes); err != nil {
-		return failure{api.ErrUnsupportedVersion, err.Error()}
 	}
 	f := checkHeartbeat(req)
 	if f.code != 0 {

@@ -56,7 +56,7 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 
 func (r *conversionRig) changeLeader() {
 	r.newLeader()
-	r.memberStore = newMemberStore(r.classicRows, [16]byte{}, func() bool { return true }, slog.New(slog.DiscardHandler))
+	r.memberStore = newMemberStore(r.classicRows, [16]byte{}, slog.New(slog.DiscardHandler))
 	expect(r.rig, r.loadClassicGroups(), 0)
 }
 

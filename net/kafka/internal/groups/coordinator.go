@@ -177,10 +177,8 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 			t.mayStoreStarts = featureEnabledFunc(v.Engine, feature.KafkaStarts)
 			t.mu.Pulse = &co.Pulse
 			t.stagedOffsetAccess = now.engine.KafkaTransactions
-			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,
-				featureEnabledFunc(v.Engine, feature.KafkaMembers), co.log)
-			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID,
-				featureEnabledFunc(v.Engine, feature.KafkaGroupTypes)}
+			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID, co.log)
+			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID}
 			co.term = t
 			co.workers.Go(func() { t.loadClassicGroups() }) // sessions must time out even if no request arrives
 			co.workers.Go(t.loadCatalog)
@@ -192,8 +190,7 @@ func (co *Coordinator) refreshTerm() *leaderTerm {
 }
 
 func isCoordinator(v *engine.View) bool {
-	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.IsSecondary(v) &&
-		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
+	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.IsSecondary(v)
 }
 
 func featureEnabledFunc(e *engine.Engine, f feature.Feature) func() bool {

@@ -32,9 +32,7 @@ type memberStore struct {
 	// clusterID is stored in every row. A restored backup has a new cluster id, and so does not continue the groups of
 	// the original. Their members would otherwise keep positions that the restored partitions may not have.
 	clusterID [16]byte
-	// enabled reports whether the feature level allows storing members. It may become true while this node leads.
-	enabled func() bool
-	log     *slog.Logger
+	log       *slog.Logger
 
 	loadMu sync.Mutex
 	loaded atomic.Bool
@@ -52,9 +50,8 @@ type memberWrite struct {
 	err        error
 }
 
-func newMemberStore(table rowTable, cluster [16]byte, enabled func() bool, log *slog.Logger) *memberStore {
-	return &memberStore{table: table, clusterID: cluster, enabled: enabled, log: log,
-		pendingWrites: map[string]*memberWrite{}}
+func newMemberStore(table rowTable, cluster [16]byte, log *slog.Logger) *memberStore {
+	return &memberStore{table: table, clusterID: cluster, log: log, pendingWrites: map[string]*memberWrite{}}
 }
 
 // load reads the stored groups and calls restore for each. After the first success it does nothing. It returns false if
@@ -68,7 +65,7 @@ func (r *memberStore) load(ctx context.Context, restore func(group string, s mem
 	if r.loaded.Load() {
 		return true
 	}
-	rows, err := r.read(ctx)
+	rows, err := readAfterBarrier(ctx, r.table)
 	if err != nil {
 		r.log.Debug("cannot load the members of Kafka groups", "err", err)
 		return false
@@ -86,14 +83,6 @@ func (r *memberStore) load(ctx context.Context, restore func(group string, s mem
 	}
 	r.loaded.Store(true)
 	return true
-}
-
-// read returns the table's rows once the writes of earlier leaders have committed or failed.
-func (r *memberStore) read(ctx context.Context) ([]coord.Row, error) {
-	if !r.enabled() {
-		return nil, nil
-	}
-	return readAfterBarrier(ctx, r.table)
 }
 
 // readAfterBarrier returns a table's rows once all earlier writes have committed or failed. To be sure of that, it
@@ -125,7 +114,7 @@ func (r *memberStore) submitRow(row coord.Row) *memberWrite {
 // store starts to write a group's row, or to delete it if the group is empty. The caller must serialize the calls for
 // one group.
 func (r *memberStore) store(group string, s *membership.Snapshot) {
-	if r == nil || !r.enabled() {
+	if r == nil {
 		return
 	}
 	row := coord.Row{Key: group}

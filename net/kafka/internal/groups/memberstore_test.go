@@ -82,7 +82,7 @@ func (m *memoryTable) Rows(context.Context) (rows []coord.Row, _ error) {
 }
 
 func (m *memoryTable) roster(cluster byte) *memberStore {
-	return newMemberStore(m, [16]byte{cluster}, func() bool { return true }, slog.New(slog.DiscardHandler))
+	return newMemberStore(m, [16]byte{cluster}, slog.New(slog.DiscardHandler))
 }
 
 func TestRoster_NoResponseWhileTheRowIsOutdated(t *testing.T) {

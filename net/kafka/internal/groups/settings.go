@@ -49,19 +49,9 @@ func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int
 	return s, code
 }
 
-// termRequiringGroupTypes is like termForGroup, but returns UNSUPPORTED_VERSION unless feature.KafkaGroupTypes is
-// enabled.
-func (co *Coordinator) termRequiringGroupTypes(c *api.Call, group string) (*leaderTerm, int16) {
-	t, code := co.termForGroup(c, group)
-	if code == 0 && !t.catalogStore.enabled() {
-		return nil, api.ErrUnsupportedVersion
-	}
-	return t, code
-}
-
 // SetConfigs replaces a group's configs, and returns 0 once that is committed. The caller checks values and grants.
 func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]string) int16 {
-	t, code := co.termRequiringGroupTypes(c, group)
+	t, code := co.termForGroup(c, group)
 	if code != 0 {
 		return code
 	}
@@ -83,7 +73,7 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 // already is a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no
 // grants.
 func (co *Coordinator) ClaimAsShareGroup(c *api.Call, group string) int16 {
-	t, code := co.termRequiringGroupTypes(c, group)
+	t, code := co.termForGroup(c, group)
 	if code != 0 {
 		return code
 	}

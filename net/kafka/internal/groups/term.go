@@ -74,7 +74,6 @@ func newTerm(t offsetTable, log *slog.Logger) *leaderTerm {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &leaderTerm{
 		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
-		catalogStore:        catalogStore{enabled: func() bool { return false }},
 		mayStoreStarts:      func() bool { return false },
 		classicGroups:       map[string]*classicGroup{},
 		classicMemoryBudget: membership.MemoryBudget{Limit: maxTotalMemberBytes},

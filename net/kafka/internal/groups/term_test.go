@@ -107,6 +107,7 @@ func (r *rig) failOver() {
 		r.end()
 	}
 	r.leaderTerm = newTerm(r.table, slog.New(slog.DiscardHandler))
+	r.catalogStore.table = catalogRig{stored: &fakeTable{rows: map[string][]byte{}}}
 }
 
 func (r *rig) set(group string, next int64) int16 {

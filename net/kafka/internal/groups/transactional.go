@@ -188,9 +188,6 @@ func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(err
 // stagedOffsetKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
 // lock leaderTerm.mu.
 func stagedOffsetKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
-	if c.RequireTransactionsFeature() != nil {
-		return nil, 0
-	}
 	code = c.WithTxnCoordinator(func(m *kafkatxn.Machine) { keys = m.Unstable(groupKey(group)) })
 	return keys, code
 }

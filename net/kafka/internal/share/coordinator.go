@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -184,9 +183,6 @@ func (co *Coordinator) servingTerm(c *api.Call) (*leaderTerm, refusal) {
 	t := co.refreshTerm()
 	if t == nil || !c.View.Writable || t.engine != c.View.Engine {
 		return nil, refusal{code: api.ErrNotCoordinator}
-	}
-	if err := feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaGroupTypes); err != nil {
-		return nil, refuse(api.ErrUnsupportedVersion, "%v", err)
 	}
 	return t, refusal{}
 }

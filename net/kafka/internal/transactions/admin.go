@@ -22,15 +22,6 @@ var transactionStateNames = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
 
-// withTxnState runs f on the coordinator's state, or returns an error code. Below the feature level for
-// transactions it skips f and returns 0.
-func withTxnState(c *api.Call, f func(*kafkatxn.Machine)) int16 {
-	if c.RequireTransactionsFeature() != nil {
-		return 0
-	}
-	return c.WithTxnCoordinator(f)
-}
-
 func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Response {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	keep, valid := newTransactionFilter(req, c.View.Clock.Now())
@@ -47,7 +38,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 		return resp // clients ask every node and merge the lists
 	}
 	var all []kafkatxn.Description
-	if withTxnState(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
+	if c.WithTxnCoordinator(func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
 		resp.ErrorCode = codeLoadInProgress // the only code on which clients repeat this request
 		return resp
 	}
@@ -160,7 +151,7 @@ type activeProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer
 	var refused int16
-	if withTxnState(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	if c.WithTxnCoordinator(func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp := kmsg.NewPtrDescribeProducersResponse()
@@ -200,7 +191,7 @@ func writeTxnMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Respons
 	var refused int16
 	if !c.May(access.Need{Action: access.ManageCluster}) {
 		refused = api.ErrClusterAuthorizationFailed
-	} else if withTxnState(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	} else if c.WithTxnCoordinator(func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp, results := kmsg.NewPtrWriteTxnMarkersResponse(), map[string]int16{} // by transactional id

@@ -31,8 +31,7 @@ const (
 // firstEndTxnRaisingEpoch is the first version of EndTxn that raises the producer's epoch.
 const firstEndTxnRaisingEpoch = 5
 
-// Routes returns the handlers of the transaction requests. The advertised versions do not depend on the feature level,
-// because a client that learns of transaction.version 2 on a new connection uses it on its older connections too.
+// Routes returns the handlers of the transaction requests.
 func Routes(offsets *groups.Coordinator, gate *headroom.Gate) []api.Route {
 	memory := gate.Open("reuse transactional ids")
 	return []api.Route{
