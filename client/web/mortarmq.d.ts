@@ -55,14 +55,13 @@ export interface Connection {
   createGroup(topic: string, group: string, options?: GroupOptions): Promise<boolean>;
   /**
    * Resolves when the broker has stored the message. After a ConnectionError, or a BrokerError from 0x6001 to 0x6006, the message may or
-   * may not be stored. Value and headers have at most 16,776,192 bytes. A null value, headers, tag, id and time need feature level 2;
-   * otherwise the publish fails with 0x2007.
+   * may not be stored. Value and headers have at most 16,776,192 bytes.
    */
   publish(topic: string, value: Data | null, options?: PublishOptions): Promise<PublishResult>;
   /**
    * Keeps every consumer group from starting a message, and frees its id. Cancelling twice succeeds. It changes nothing
    * and fails with 0x003a if the message is unknown, 0x0038 if a consumer has it, and 0x003b if every group has
-   * finished it. The message is not erased. It needs feature level 6.
+   * finished it. The message is not erased.
    */
   cancel(topic: string, target: CancelTarget): Promise<Position>;
   /** Lists the messages that a group's consumers have, ordered by partition and sequence. */
@@ -111,7 +110,7 @@ export interface PublishOptions {
   /**
    * Stores the message only if its partition does not hold its `id`, and holds that until this many milliseconds after
    * the message is due: from 1,000 to 7 days. A repeat must have the same key. The message has at most 1 MiB, and
-   * publishes without `dedup` may overtake it. It needs feature level 6.
+   * publishes without `dedup` may overtake it.
    */
   dedup?: number | undefined;
   /** When the event happened. Retention and delays use the broker's time instead. */
@@ -207,7 +206,6 @@ export interface SubscribeOptions {
   latest?: boolean | undefined;
   /**
    * Rarely needed, since the broker tells the group's lease: an upper bound on it in milliseconds, at least 1,000.
-   * With a broker that predates this, the default is 3,000.
    */
   lease?: number | undefined;
   /**
@@ -263,7 +261,7 @@ export interface Message {
   id: string;
   /** The producer's time, if it sent one. */
   time: Date | undefined;
-  /** The broker's time. A broker of the first release does not send it. */
+  /** The broker's time. */
   storedAt: Date | undefined;
   /** Aborted after `maxProcessing` or the `timeout` of `close`. Another worker may then get the message and its key. */
   readonly signal: AbortSignal;
@@ -277,7 +275,7 @@ export interface Message {
 
 /**
  * A handler throws it to have its message retried after `delay` milliseconds, from 0 to 24 hours, instead of the group's delay.
- * It uses up an attempt like any other failure. A broker that is too old for this uses the group's delay.
+ * It uses up an attempt like any other failure.
  */
 export class RetryAfter extends Error {
   constructor(delay: number, message?: string, options?: { cause?: unknown });

@@ -52,16 +52,11 @@ var Op = {
   CANCEL: 44,
   WATCH: 47
 };
-var DELIVERS_BATCHES = 2;
-var TELLS_LEASES = 512;
-var NACK_DETAILS = 1 << 16;
-var GROWS_TOPICS = 4096;
-var TAKES_NAMES = 1 << 18;
+var BASE_FEATURES = 1971674830;
+var IS_CLUSTER_NODE = 1 << 8;
 var REPORTS_LEADERS = 1 << 19;
 var RENEWS_TOKENS = 1 << 22;
-var RESUMES_LEASES = 1 << 23;
 var KEY_HASHES = 1 << 27;
-var JOBS = 1 << 29;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
@@ -100,7 +95,6 @@ var MESSAGE_FINISHED = 59;
 var LEASE_LOST = /* @__PURE__ */ new Set([33, 34, 35, UNKNOWN_MEMBER]);
 var SHARED_GROUP = 88;
 var GROUP_MISMATCH = 8194;
-var INVALID_SETTINGS_TEXT = "group settings: ";
 var UNKNOWN_GROUP = 8197;
 var ACCESS_DENIED = 96;
 var AUTH_FAILED = 6;
@@ -110,7 +104,6 @@ var TOKEN_EXPIRED = 97;
 var KEYS_UNAVAILABLE = 98;
 var UNSUPPORTED_VERSION = 4;
 var SEQ_GAP = 16;
-var FEATURE_NOT_ENABLED = 8199;
 var QUOTA_EXCEEDED = 16386;
 var NOT_LEADER = 24581;
 var BUSY = /* @__PURE__ */ new Set([
@@ -242,7 +235,6 @@ async function requireQueue(connection, topic, group, { ordered, latest }) {
     await createGroup(connection, topic, group, { shared: true, ordered: ordered || void 0, latest });
   } catch (err) {
     if (!(err instanceof BrokerError) || err.code !== GROUP_MISMATCH) throw err;
-    if (err.message.startsWith(INVALID_SETTINGS_TEXT)) throw err;
     const result = await declare(connection, topic, group, LOOKUP | Declare.DESCRIBE);
     result.u8();
     const actual = JSON.parse(decoder.decode(result.take(result.u16())));
@@ -528,11 +520,6 @@ var LIST_RUNNING = 3;
 var ALL_PARTITIONS = 1;
 var MAX_LISTED = 1e3;
 var idPartitions = /* @__PURE__ */ new WeakMap();
-function requireJobs(connection, what) {
-  if (!(connection.features & JOBS)) {
-    throw new BrokerError(FEATURE_NOT_ENABLED, `the broker is too old for ${what}: upgrade it`);
-  }
-}
 async function routeById(connection, topic, message) {
   if (message.partition !== ANY_PARTITION) return;
   if (message.key.length > 0) {
@@ -574,7 +561,6 @@ async function cancel(connection, name, target) {
     murmur2: Boolean(target.murmur2),
     partition: partition === void 0 ? ANY_PARTITION : within("partition", partition, 0, ANY_PARTITION - 1)
   };
-  requireJobs(connection, "cancel");
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
     const byKey = partition === void 0 && m.key.length > 0;
@@ -604,7 +590,6 @@ async function running(connection, name, group, options = {}) {
   within("limit", limit, 1, MAX_LISTED);
   within("partition", from.partition, 0, ANY_PARTITION - 1);
   checkSequence(from.sequence);
-  requireJobs(connection, "running");
   const r = await connection.withTopic(name, (topic) => connection.request(Op.RETRIES, frame(
     Op.RETRIES,
     [4, topic.id],
@@ -920,7 +905,6 @@ var OncePublisher = class {
    */
   async route(connection, flight) {
     if (connection.over) throw connection.cause;
-    requireJobs(connection, "the option dedup");
     const id = await connection.withTopic(this.name, async (topic) => {
       for (const p of flight) {
         if (p.routedIn !== void 0 && p.routedIn !== topic.id) p.message.partition = ANY_PARTITION;
@@ -1114,16 +1098,16 @@ function errorText(err) {
     return text2.subarray(0, 0);
   }
 }
-function nackFields(err, detailed) {
+function nackFields(err) {
   const delay = err instanceof RetryAfter ? Math.min(Math.ceil(err.delay), MAX_NACK_DELAY) : void 0;
   const details = [];
   let flags = 0;
-  if (detailed && delay !== void 0 && delay > 0) {
+  if (delay !== void 0 && delay > 0) {
     flags |= Nack.DELAY;
     details.push([4, delay]);
   }
   const text2 = errorText(err);
-  if (detailed && text2.length > 0) {
+  if (text2.length > 0) {
     flags |= Nack.ERROR;
     details.push([2, text2.length], text2);
   }
@@ -1207,7 +1191,7 @@ var Handlers = class {
    * @param {unknown} err
    */
   fail(job, err) {
-    this.end(job, Op.NACK, nackFields(err, (job.lease.holder.connection.features & NACK_DETAILS) !== 0));
+    this.end(job, Op.NACK, nackFields(err));
   }
   /**
    * @param {Job} job
@@ -1319,7 +1303,6 @@ function schedule(task) {
 }
 
 // src/subscription.js
-var UNTOLD_LEASE = 3e3;
 var FRESH = 0.1;
 var CONFIRM_POLL = 5;
 var Subscription = class _Subscription {
@@ -1348,7 +1331,6 @@ var Subscription = class _Subscription {
     this.maxProcessing = maxProcessing;
     this.lease = Infinity;
     this.renewedSince = Infinity;
-    this.negotiated = false;
     this.predecessor = options.rejoin instanceof _Subscription ? options.rejoin.partitions : void 0;
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
@@ -1385,8 +1367,6 @@ var Subscription = class _Subscription {
     if (carried.length === 0) this.resumable().forEach((lease) => lease.lose(lease.holder.connection.cause));
     [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
-    this.negotiated = (connection.features & TELLS_LEASES) !== 0;
-    if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
     this.resumed = carried.length > 0 ? Promise.all(carried.map((lease) => lease.resume(this))) : void 0;
   }
   /**
@@ -1416,11 +1396,6 @@ var Subscription = class _Subscription {
     const grant = (mode, count) => {
       if (!this.leaving && !mq.over) return mq.tell(Op.CREDIT, this.creditFrame(mode, Math.max(count, 0), CREDIT_BYTES));
     };
-    if (!this.negotiated) {
-      if (free <= 0) await Promise.race(running2);
-      await grant(Credit.SET, this.sharedCredit);
-      return;
-    }
     let granted = grant(Credit.SET, free);
     for (const handler of running2) {
       handler.then(() => granted = Promise.resolve(granted).then(() => grant(Credit.RESIZE, ++free)));
@@ -1546,7 +1521,7 @@ var Subscription = class _Subscription {
       } else if (!gone && !this.leaving) {
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
-      } else if (this.shared && this.negotiated && !this.left) {
+      } else if (this.shared && !this.left) {
         o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
       } else if (gone) {
@@ -1614,7 +1589,6 @@ var Connection = class {
     this.socket = socket;
     this.over = false;
     this.cause = void 0;
-    this.version = 1;
     this.features = 0;
     this.otherLeader = void 0;
     this.oneURL = false;
@@ -1663,7 +1637,6 @@ var Connection = class {
    * @param {{ id: number, partitions: number }} topic
    */
   async recount(topic) {
-    if (!(this.features & GROWS_TOPICS)) return;
     await this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION])).then((r) => topic.partitions = Math.max(topic.partitions, r.u16()), () => {
     });
   }
@@ -1748,9 +1721,6 @@ var Connection = class {
    * @param {Topic} [routedIn] the topic in which its partition was chosen. It is not sent to a successor of that one.
    */
   async send(topic, message, routedIn) {
-    if (message.batch && this.version < 2) {
-      throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
-    }
     const result = await this.withTopic(topic, (t) => this.request(message.op, message.frame(routedIn ?? t)));
     return { sequence: result.u64() };
   }
@@ -1801,8 +1771,8 @@ var Connection = class {
     const known = this.topic(sub.topic);
     const t = await known;
     const ask = (...tail) => {
-      const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0) | (sub.shared && this.features & JOBS ? SILENT : 0);
+      const carried = tail.length > 0 && sub.shared ? sub.resumable() : [];
+      const flags = STREAM | PLAIN_BATCHES | LEASES | (tail.length > 0 ? REJOIN : 0) | (sub.shared ? SHARED | SILENT : 0) | (carried.length > 0 ? RESUME : 0);
       const f = frame(
         Op.SUB,
         [2, sub.group.length],
@@ -2136,6 +2106,7 @@ async function reauth(c, token) {
 }
 
 // src/dial.js
+var PROTOCOL_VERSION = 2;
 var CLUSTER_ID_BYTES = 16;
 var KEYS_RETRIES = 5;
 var [FIRST_STAGGER, MAX_STAGGER] = [200, 750];
@@ -2144,15 +2115,17 @@ async function dial(urls, dialer, patience = FIND, signal) {
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
   let err;
   for (const until = performance.now() + patience; ; await sleep(RETRY)) {
+    let tooOldCount = 0;
     for (const url of urls) {
       try {
         return withLeaderCheck(await open(url, dialer, { leads: true, limit: limitForEach(urls), signal }), urls, dialer);
       } catch (e) {
         if (codeOf(e) === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
+        if (codeOf(e) === UNSUPPORTED_VERSION) tooOldCount++;
         err = e;
       }
     }
-    if (performance.now() + RETRY >= until) throw err;
+    if (tooOldCount === urls.length || performance.now() + RETRY >= until) throw err;
   }
 }
 function limitForEach(urls) {
@@ -2203,11 +2176,15 @@ function unreachable(url) {
 function abandoned(url) {
   return new ConnectionError(`the attempt to connect to ${url} was abandoned`);
 }
+function tooOld(url) {
+  const advice = "upgrade the brokers first, or use a client of their release";
+  return new BrokerError(UNSUPPORTED_VERSION, `the broker at ${url} is older than 0.9.0: ${advice}`);
+}
 function formatClusterId(id) {
   return id.some(Boolean) ? Array.from(id, (byte) => byte.toString(16).padStart(2, "0")).join("") : "";
 }
 async function open(url, dialer, options = {}) {
-  const { leads = false, limit = FIND, signal, version = 2, retries = KEYS_RETRIES } = options;
+  const { leads = false, limit = FIND, signal, retries = KEYS_RETRIES } = options;
   const { token: given, name } = dialer.login;
   const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [void 0, given];
   if (signal?.aborted) throw abandoned(url);
@@ -2231,14 +2208,14 @@ async function open(url, dialer, options = {}) {
     });
     c = new Connection(socket);
     c.url = url;
-    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
-    if (version > 1) {
-      [c.version, c.features] = [version, result.u32()];
-      result.u16();
-      c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
-    }
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, PROTOCOL_VERSION], [2, 0], [2, token.length], token, [4, 0]));
+    c.features = result.u32();
+    const needed = BASE_FEATURES | (c.features & IS_CLUSTER_NODE ? REPORTS_LEADERS : 0);
+    if ((c.features & needed) !== needed) throw tooOld(url);
+    result.u16();
+    c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
-    if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
+    if (name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     dialer.onopen(url, c);
@@ -2252,7 +2229,7 @@ async function open(url, dialer, options = {}) {
       /** @type {Error} */
       e
     );
-    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, dialer, { ...options, version: 1 });
+    if (codeOf(e) === UNSUPPORTED_VERSION) throw tooOld(url);
     const retry = () => open(url, dialer, { ...options, retries: retries - 1 });
     if (codeOf(e) === KEYS_UNAVAILABLE && retries > 0) return retry();
     if (codeOf(e) === AUTH_FAILED && tokens?.accepted.length) {
@@ -2428,7 +2405,7 @@ var Cluster = class {
     this.winnerIsUntried = false;
     const { epoch, leader } = this;
     const urls = [...this.urlsOf(leader), ...this.urlsOf(void 0), ...this.balancerAttempts()];
-    const c = await openStaggered(urls, this.dialer, signal, (at) => !at.leadership || at.leadership.node === leader);
+    const c = await openStaggered(urls, this.dialer, signal, (at) => at.leadership?.node === leader);
     if (!c) return void 0;
     const abandon = () => c.giveUp(new ConnectionError("the new leader does not serve"));
     const stopTimer = after(BEAT, abandon);

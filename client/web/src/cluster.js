@@ -80,7 +80,7 @@ export class Cluster {
     this.winnerIsUntried = false;
     const { epoch, leader } = this;
     const urls = [...this.urlsOf(leader), ...this.urlsOf(undefined), ...this.balancerAttempts()];
-    const c = await openStaggered(urls, this.dialer, signal, (at) => !at.leadership || at.leadership.node === leader);
+    const c = await openStaggered(urls, this.dialer, signal, (at) => at.leadership?.node === leader);
     if (!c) return undefined;
     const abandon = () => c.giveUp(new ConnectionError("the new leader does not serve"));
     const stopTimer = after(BEAT, abandon);

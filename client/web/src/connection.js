@@ -9,9 +9,8 @@ import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import { createTopic, declareTopic, lookUpTopic } from "./topics.js";
 import {
-  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, FENCED_TEXT,
-  GROWS_TOPICS, JOBS, LEASES, LOOKUP, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME,
-  RESUMES_LEASES, REVOKE, Reader, SHARED, SHARED_GROUP, SILENT, STREAM, TELLS_LEASES, UNKNOWN_GROUP,
+  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, FENCED_TEXT, LEASES, LOOKUP, NOT_LEADER, NO_TOPIC,
+  Op, PLAIN_BATCHES, REJOIN, RESUME, REVOKE, Reader, SHARED, SHARED_GROUP, SILENT, STREAM, UNKNOWN_GROUP,
   UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, codeOf, decoder, frame,
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, TopicOptions } from "../mortarmq.js" */
@@ -56,7 +55,6 @@ export class Connection {
     this.over = false;
     /** @type {Error | undefined} */
     this.cause = undefined; // what the requests in flight were rejected with when the connection ended
-    this.version = 1;
     this.features = 0;
     /** @type {(() => Promise<string | URL | undefined>) | undefined} */
     this.otherLeader = undefined;
@@ -116,7 +114,6 @@ export class Connection {
    * @param {{ id: number, partitions: number }} topic
    */
   async recount(topic) {
-    if (!(this.features & GROWS_TOPICS)) return;
     await this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION]))
       .then((r) => (topic.partitions = Math.max(topic.partitions, r.u16())), () => {});
   }
@@ -206,9 +203,6 @@ export class Connection {
    * @param {Topic} [routedIn] the topic in which its partition was chosen. It is not sent to a successor of that one.
    */
   async send(topic, message, routedIn) {
-    if (message.batch && this.version < 2) {
-      throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
-    }
     const result = await this.withTopic(topic, (t) => this.request(message.op, message.frame(routedIn ?? t)));
     return { sequence: result.u64() };
   }
@@ -267,10 +261,9 @@ export class Connection {
      * @returns {Promise<unknown>}
      */
     const ask = (...tail) => {
-      const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) |
-        (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0) |
-        (sub.shared && this.features & JOBS ? SILENT : 0);
+      const carried = tail.length > 0 && sub.shared ? sub.resumable() : [];
+      const flags = STREAM | PLAIN_BATCHES | LEASES | (tail.length > 0 ? REJOIN : 0) |
+        (sub.shared ? SHARED | SILENT : 0) | (carried.length > 0 ? RESUME : 0);
       const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
         [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
       return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece

@@ -1,14 +1,15 @@
-// Finds the leader and negotiates the protocol version.
+// Finds the leader and logs in.
 
 import { Connection } from "./connection.js";
 import { readLeadership } from "./leadership.js";
 import { BEAT, FIND, RETRY, after, sleep } from "./timers.js";
 import { Tokens } from "./tokens.js";
 import {
-  AUTH_FAILED, BrokerError, ConnectionError, EXPIRED_TEXT, KEYS_UNAVAILABLE, Op, RENEWS_TOKENS, REPORTS_LEADERS,
-  TAKES_NAMES, TOKEN_EXPIRED, UNSUPPORTED_VERSION, codeOf, frame,
+  AUTH_FAILED, BASE_FEATURES, BrokerError, ConnectionError, EXPIRED_TEXT, IS_CLUSTER_NODE, KEYS_UNAVAILABLE, Op,
+  RENEWS_TOKENS, REPORTS_LEADERS, TOKEN_EXPIRED, UNSUPPORTED_VERSION, codeOf, frame,
 } from "./wire.js";
 
+const PROTOCOL_VERSION = 2;
 const CLUSTER_ID_BYTES = 16;
 const KEYS_RETRIES = 5; // of a CONNECT, while the node fetches an issuer's new keys
 // An attempt that has not ended after FIRST_STAGGER ms gets company. Later delays double up to MAX_STAGGER, so that a
@@ -38,15 +39,17 @@ export async function dial(urls, dialer, patience = FIND, signal) {
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
   let err;
   for (const until = performance.now() + patience; ; await sleep(RETRY)) {
+    let tooOldCount = 0;
     for (const url of urls) {
       try {
         return withLeaderCheck(await open(url, dialer, { leads: true, limit: limitForEach(urls), signal }), urls, dialer);
       } catch (e) {
         if (codeOf(e) === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
+        if (codeOf(e) === UNSUPPORTED_VERSION) tooOldCount++;
         err = e;
       }
     }
-    if (performance.now() + RETRY >= until) throw err;
+    if (tooOldCount === urls.length || performance.now() + RETRY >= until) throw err;
   }
 }
 
@@ -124,6 +127,12 @@ function unreachable(url) {
 /** @param {string | URL} url */
 function abandoned(url) { return new ConnectionError(`the attempt to connect to ${url} was abandoned`); }
 
+/** @param {string | URL} url */
+function tooOld(url) {
+  const advice = "upgrade the brokers first, or use a client of their release";
+  return new BrokerError(UNSUPPORTED_VERSION, `the broker at ${url} is older than 0.9.0: ${advice}`);
+}
+
 /**
  * Returns the id in hexadecimal, or "" for the zeros of a node that has none.
  * @param {Uint8Array} id
@@ -136,11 +145,11 @@ function formatClusterId(id) {
  * open connects to one node; if it has to lead, others are refused.
  * @param {string | URL} url
  * @param {Dialer} dialer
- * @param {{ leads?: boolean, limit?: number, signal?: AbortSignal | undefined, version?: number, retries?: number }} options
+ * @param {{ leads?: boolean, limit?: number, signal?: AbortSignal | undefined, retries?: number }} options
  * @returns {Promise<Connection>}
  */
 async function open(url, dialer, options = {}) {
-  const { leads = false, limit = FIND, signal, version = 2, retries = KEYS_RETRIES } = options;
+  const { leads = false, limit = FIND, signal, retries = KEYS_RETRIES } = options;
   const { token: given, name } = dialer.login;
   const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [undefined, given];
   if (signal?.aborted) throw abandoned(url);
@@ -163,14 +172,14 @@ async function open(url, dialer, options = {}) {
     });
     c = new Connection(socket);
     c.url = url;
-    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
-    if (version > 1) {
-      [c.version, c.features] = [version, result.u32()];
-      result.u16(); // the feature level
-      c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
-    }
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, PROTOCOL_VERSION], [2, 0], [2, token.length], token, [4, 0]));
+    c.features = result.u32();
+    const needed = BASE_FEATURES | (c.features & IS_CLUSTER_NODE ? REPORTS_LEADERS : 0);
+    if ((c.features & needed) !== needed) throw tooOld(url);
+    result.u16(); // the feature level
+    c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
-    if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
+    if (name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     dialer.onopen(url, c);
@@ -181,7 +190,7 @@ async function open(url, dialer, options = {}) {
     socket.close();
     if (!c?.clusterId) dialer.onunreachable(url);
     c?.end(/** @type {Error} */ (e));
-    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, dialer, { ...options, version: 1 });
+    if (codeOf(e) === UNSUPPORTED_VERSION) throw tooOld(url);
     const retry = () => open(url, dialer, { ...options, retries: retries - 1 });
     if (codeOf(e) === KEYS_UNAVAILABLE && retries > 0) return retry();
     if (codeOf(e) === AUTH_FAILED && tokens?.accepted.length) {

@@ -45,20 +45,19 @@ function errorText(err) {
 /**
  * Returns the fields of a NACK from its reason on.
  * @param {unknown} err what the handler threw
- * @param {boolean} detailed whether the broker has NACK_DETAILS
  * @returns {Field[]}
  */
-export function nackFields(err, detailed) {
+export function nackFields(err) {
   const delay = err instanceof RetryAfter ? Math.min(Math.ceil(err.delay), MAX_NACK_DELAY) : undefined;
   /** @type {Field[]} */
   const details = [];
   let flags = 0;
-  if (detailed && delay !== undefined && delay > 0) {
+  if (delay !== undefined && delay > 0) {
     flags |= Nack.DELAY;
     details.push([4, delay]);
   }
   const text = errorText(err);
-  if (detailed && text.length > 0) {
+  if (text.length > 0) {
     flags |= Nack.ERROR;
     details.push([2, text.length], text);
   }

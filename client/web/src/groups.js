@@ -2,7 +2,7 @@
 
 import { checkOptions } from "./options.js";
 import {
-  BrokerError, Declare, GROUP_MISMATCH, INVALID_SETTINGS_TEXT, LOOKUP, MAX_KEY, Op, bytes, decoder, frame,
+  BrokerError, Declare, GROUP_MISMATCH, LOOKUP, MAX_KEY, Op, bytes, decoder, frame,
 } from "./wire.js";
 /** @import { GroupOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -39,7 +39,6 @@ export async function requireQueue(connection, topic, group, { ordered, latest }
     await createGroup(connection, topic, group, { shared: true, ordered: ordered || undefined, latest });
   } catch (err) {
     if (!(err instanceof BrokerError) || err.code !== GROUP_MISMATCH) throw err;
-    if (err.message.startsWith(INVALID_SETTINGS_TEXT)) throw err; // the broker predates work queues
     const result = await declare(connection, topic, group, LOOKUP | Declare.DESCRIBE);
     result.u8(); // existed
     const actual = JSON.parse(decoder.decode(result.take(result.u16())));

@@ -4,7 +4,7 @@ import { nackFields } from "./failure.js";
 import { controllerOf } from "./incoming.js";
 import { runtime } from "./runtime.js";
 import { timeoutError } from "./timers.js";
-import { NACK_DETAILS, Op } from "./wire.js";
+import { Op } from "./wire.js";
 /** @import { Message } from "../mortarmq.js" */
 /** @import { Lease } from "./lease.js" */
 /** @import { AsyncStorage } from "./runtime.js" */
@@ -97,7 +97,7 @@ export class Handlers {
    * @param {unknown} err
    */
   fail(job, err) {
-    this.end(job, Op.NACK, nackFields(err, (job.lease.holder.connection.features & NACK_DETAILS) !== 0));
+    this.end(job, Op.NACK, nackFields(err));
   }
 
   /**

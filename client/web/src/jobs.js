@@ -4,8 +4,8 @@ import { text } from "./batch.js";
 import { fnv1a, hashKey } from "./hashes.js";
 import { CANCEL_OPTIONS, checkOptions } from "./options.js";
 import {
-  ANY_PARTITION, BrokerError, FEATURE_NOT_ENABLED, JOBS, MAX_ID, MAX_KEY, MESSAGE_FINISHED, Op, UNKNOWN_INCARNATION,
-  UNKNOWN_MESSAGE, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  ANY_PARTITION, BrokerError, MAX_ID, MAX_KEY, MESSAGE_FINISHED, Op, UNKNOWN_INCARNATION, UNKNOWN_MESSAGE,
+  UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { CancelTarget, RunningOptions, RunningPage, Topic } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -17,16 +17,6 @@ const MAX_LISTED = 1000;
 
 /** @type {WeakMap<Topic, number>} the number of partitions over which a topic's ids are spread, which never changes */
 const idPartitions = new WeakMap();
-
-/**
- * @param {Connection} connection
- * @param {string} what
- */
-export function requireJobs(connection, what) {
-  if (!(connection.features & JOBS)) {
-    throw new BrokerError(FEATURE_NOT_ENABLED, `the broker is too old for ${what}: upgrade it`);
-  }
-}
 
 /**
  * Sets a message's partition, unless it has one, to where every client looks for its id.
@@ -94,7 +84,6 @@ export async function cancel(connection, name, target) {
     id: text("id", id, MAX_ID), key: bytes("key", key, MAX_KEY), murmur2: Boolean(target.murmur2),
     partition: partition === undefined ? ANY_PARTITION : within("partition", partition, 0, ANY_PARTITION - 1),
   };
-  requireJobs(connection, "cancel");
   return connection.withTopic(name, async (topic) => {
     await routeById(connection, topic, m);
     const byKey = partition === undefined && m.key.length > 0;
@@ -131,7 +120,6 @@ export async function running(connection, name, group, options = {}) {
   within("limit", limit, 1, MAX_LISTED);
   within("partition", from.partition, 0, ANY_PARTITION - 1);
   checkSequence(from.sequence);
-  requireJobs(connection, "running");
   const r = await connection.withTopic(name, (topic) => connection.request(Op.RETRIES, frame(Op.RETRIES,
     [4, topic.id], [8, UNKNOWN_INCARNATION], [1, LIST_RUNNING], [2, from.partition], [8, from.sequence], [2, limit],
     [1, g.length], g, [1, ALL_PARTITIONS])));

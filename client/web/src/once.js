@@ -1,6 +1,6 @@
 // Publishing with the option dedup: the broker stores each id once.
 
-import { requireJobs, routeById } from "./jobs.js";
+import { routeById } from "./jobs.js";
 import { checkPending } from "./producer.js";
 import { after } from "./timers.js";
 import {
@@ -106,7 +106,6 @@ export class OncePublisher {
    */
   async route(connection, flight) {
     if (connection.over) throw connection.cause;
-    requireJobs(connection, "the option dedup");
     const id = await connection.withTopic(this.name, async (topic) => {
       for (const p of flight) {
         // A recreated topic may have another hash or partition count.

@@ -5,13 +5,12 @@ import { Handlers, insideHandler } from "./handlers.js";
 import { Lease } from "./lease.js";
 import { FIND, sleep, soon, timeoutError } from "./timers.js";
 import { takeTurn } from "./turns.js";
-import { BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, RELEASE, TELLS_LEASES, bytes, frame, within } from "./wire.js";
+import { BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, RELEASE, bytes, frame, within } from "./wire.js";
 /** @import { CloseOptions, Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
 /** @import { Reader } from "./wire.js" */
 
-const UNTOLD_LEASE = 3000; // ms that a lease is taken to last if the broker does not tell it
 const FRESH = 0.1; // the part of any job's lease that may have passed when a handler starts
 const CONFIRM_POLL = 5; // ms between two checks of whether the last ACKs are confirmed
 
@@ -40,9 +39,8 @@ export class Subscription {
     this.leaseOption = lease === undefined ? undefined : within("lease in ms", lease, 1000, 0xffffffff);
     if (maxProcessing !== undefined) within("maxProcessing in ms", maxProcessing, 1, 2 ** 31 - 1);
     this.maxProcessing = maxProcessing;
-    this.lease = Infinity; // until it has joined
+    this.lease = Infinity; // until the broker has told it
     this.renewedSince = Infinity; // in a work queue, no open lease is older
-    this.negotiated = false; // whether the connection has TELLS_LEASES
     this.predecessor = options.rejoin instanceof Subscription ? options.rejoin.partitions : undefined;
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
@@ -85,8 +83,6 @@ export class Subscription {
     if (carried.length === 0) this.resumable().forEach((lease) => lease.lose(lease.holder.connection.cause));
     [this.connection, this.lost, this.open] = [connection, new Map(), new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
-    this.negotiated = (connection.features & TELLS_LEASES) !== 0;
-    if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
     this.resumed = carried.length > 0 ? Promise.all(carried.map((lease) => lease.resume(this))) : undefined;
   }
 
@@ -120,11 +116,6 @@ export class Subscription {
     const grant = (mode, count) => {
       if (!this.leaving && !mq.over) return mq.tell(Op.CREDIT, this.creditFrame(mode, Math.max(count, 0), CREDIT_BYTES));
     };
-    if (!this.negotiated) { // the window cannot grow later
-      if (free <= 0) await Promise.race(running);
-      await grant(Credit.SET, this.sharedCredit);
-      return;
-    }
     let granted = grant(Credit.SET, free); // one at a time, since a busy broker has them repeated
     for (const handler of running) {
       handler.then(() => (granted = Promise.resolve(granted).then(() => grant(Credit.RESIZE, ++free))));
@@ -265,7 +256,7 @@ export class Subscription {
       } else if (!gone && !this.leaving) {
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
-      } else if (this.shared && this.negotiated && !this.left) {
+      } else if (this.shared && !this.left) {
         o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
       } else if (gone) { // otherwise it is renewed until the member leaves, since an expired lease uses an attempt

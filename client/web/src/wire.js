@@ -5,16 +5,12 @@ export const Op = {
   PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38, REAUTH: 39, RETRIES: 40, PUB_ONCE: 43,
   CANCEL: 44, WATCH: 47,
 };
-export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
-export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
-export const NACK_DETAILS = 1 << 16; // feature bit: the flags in Nack
-export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
-export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
-export const REPORTS_LEADERS = 1 << 19; // feature bit: WATCH, and a leadership in the result of CONNECT
-export const RENEWS_TOKENS = 1 << 22; // feature bit: the token expires, and REAUTH renews it
-export const RESUMES_LEASES = 1 << 23; // feature bit: RESUME and RESUME_LEASE
-export const KEY_HASHES = 1 << 27; // feature bit: topics may have the setting key_hash
-export const JOBS = 1 << 29; // feature bit: PUB_ONCE, CANCEL, running jobs and SILENT
+// Feature bits in the result of CONNECT.
+export const BASE_FEATURES = 0x75855ece; // those of every broker since release 0.9.0 (protocol.BaseFeatures)
+export const IS_CLUSTER_NODE = 1 << 8; // TRANSFER
+export const REPORTS_LEADERS = 1 << 19; // WATCH, and a leadership in the result of CONNECT
+export const RENEWS_TOKENS = 1 << 22; // the token expires, and REAUTH renews it
+export const KEY_HASHES = 1 << 27; // topics may have the setting key_hash
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 export const ANY_PARTITION = 0xffff;
@@ -26,7 +22,7 @@ export const STREAM = 1; // flag of SUB: messages come without being asked for
 export const REJOIN = 8; // flag of SUB: it is for a member that has lost its connection
 export const PLAIN_BATCHES = 32 | 64; // flags of SUB: deliver stored records, decompressed by the broker
 export const SHARED = 256; // flag of SUB: the group is a shared one
-export const LEASES = 1024; // flag of SUB: use what TELLS_LEASES offers
+export const LEASES = 1024; // flag of SUB: use LEASE, RELEASE and Credit.RESIZE
 export const RESUME = 1 << 14; // flag of SUB: the member still has deliveries from an earlier leader
 export const SILENT = 1 << 15; // flag of SUB: a job may keep the member from sending anything for its lease
 export const RELEASE = 1; // flag of NACK: no attempt is used up
@@ -54,7 +50,6 @@ export const MESSAGE_FINISHED = 0x003b;
 export const LEASE_LOST = new Set([0x0021, 0x0022, 0x0023, UNKNOWN_MEMBER]); // in response to an ACK or NACK
 export const SHARED_GROUP = 0x0058;
 export const GROUP_MISMATCH = 0x2002;
-export const INVALID_SETTINGS_TEXT = "group settings: "; // starts its text if no group can have the settings
 export const UNKNOWN_GROUP = 0x2005;
 export const ACCESS_DENIED = 0x0060;
 export const AUTH_FAILED = 0x0006;
@@ -64,7 +59,6 @@ export const TOKEN_EXPIRED = 0x0061;
 export const KEYS_UNAVAILABLE = 0x0062;
 export const UNSUPPORTED_VERSION = 0x0004;
 export const SEQ_GAP = 0x0010;
-export const FEATURE_NOT_ENABLED = 0x2007;
 export const QUOTA_EXCEEDED = 0x4002;
 export const NOT_LEADER = 0x6005;
 export const BUSY = new Set([

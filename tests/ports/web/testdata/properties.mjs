@@ -57,14 +57,10 @@ test("a corrupt delivery never reaches the handler", async (t) => {
   assert.equal(handler.mock.callCount(), 0);
 });
 
-test("after falling back to version 1, properties fail and plain messages work", async (t) => {
+test("a broker that refuses protocol version 2 is reported as too old", async (t) => {
   const net = faultyNetwork();
   net.sending = (frame) => {
     if (frame[4] === 1 && frame[5] === 2) frame[5] = 99; // the broker refuses this CONNECT version
   };
-  const mq = await open(t, "old", net);
-  await assert.rejects(mq.publish("old", "x", { tag: "t" }), { code: 0x2007, message: /cluster finalize/ });
-  await mq.publish("old", "plain", { headers: {} });
-  const m = await new Promise((resolve) => mq.subscribe("old", "g", resolve));
-  assert.deepEqual([m.text(), m.sequence, m.headers, m.storedAt], ["plain", 1n, [], undefined]);
+  await assert.rejects(open(t, "old", net), { code: 4, message: /older than 0.9.0: upgrade/ });
 });

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as settle } from "node:timers/promises";
 import { connect } from "./support.mjs";
-import { FENCED_TEXT, NOT_LEADER, Op, REPORTS_LEADERS, Reader, UNKNOWN_TOPIC, frame, pack } from "../../../../client/web/src/wire.js";
+import { BASE_FEATURES, FENCED_TEXT, NOT_LEADER, Op, REPORTS_LEADERS, Reader, UNKNOWN_TOPIC, frame, pack } from "../../../../client/web/src/wire.js";
 
 const NODES = ["ws://a", "ws://b", "ws://c"];
 const BALANCER = "ws://balancer";
@@ -45,7 +45,7 @@ function simulateClock(t) {
 }
 
 /** Three nodes and a load balancer. Node 0 leads in epoch 1. */
-function fakeCluster({ old = false, id: clusterId = 1 } = {}) {
+function fakeCluster({ standalone = false, id: clusterId = 1, features = BASE_FEATURES } = {}) {
   const nodes = NODES.map((_, id) => ({ id, epoch: 1, leader: 0, silent: false, killed: false, sockets: new Set() }));
   const cluster = { dials: 0, turn: 0, balanced: [0, 1, 2], nodes, fenced: false, elsewhere: new Map() };
   const report = (n) => [[2, n.id], [4, n.epoch], [2, n.leader], [2, 0], [4, 1000], [2, 0]];
@@ -63,8 +63,9 @@ function fakeCluster({ old = false, id: clusterId = 1 } = {}) {
     /** @param {Uint8Array} f */
     send(f) {
       const [op, r, n] = [f[4], new Reader(f.subarray(5)), this.node];
+      if (op === Op.IDENTIFY) return; // it has no response
       if (op === Op.CONNECT) {
-        this.ok(op, [[4, old ? 0 : REPORTS_LEADERS], [2, 6], new Uint8Array(16).fill(clusterId), ...(old ? [] : report(n))]);
+        this.ok(op, [[4, features | (standalone ? 0 : REPORTS_LEADERS)], [2, 6], new Uint8Array(16).fill(clusterId), ...(standalone ? [] : report(n))]);
       } else if (op === Op.WATCH) {
         const [epoch, wait] = [r.u32(), r.u32()];
         this.isWatcher = r.u16() === 1;
@@ -111,8 +112,8 @@ function fakeCluster({ old = false, id: clusterId = 1 } = {}) {
  * @param {TestContext} t
  * @param {string[]} urls
  */
-async function start(t, urls, { reconnect = true, old = false } = {}) {
-  const [pass, cluster] = [simulateClock(t), fakeCluster({ old })];
+async function start(t, urls, { reconnect = true, standalone = false } = {}) {
+  const [pass, cluster] = [simulateClock(t), fakeCluster({ standalone })];
   const mq = await connect(urls, { reconnect, WebSocket: cluster.Socket });
   await pass(500);
   return { pass, cluster, mq };
@@ -183,8 +184,17 @@ test("the watch moves when its node vanishes", async (t) => {
   mq.close();
 });
 
-test("older nodes are not watched", async (t) => {
-  const { pass, cluster, mq } = await start(t, NODES, { old: true });
+test("a broker from before 0.9.0 is refused", async () => {
+  const [jobLists, transfer] = [1 << 30, 1 << 8];
+  for (const features of [BASE_FEATURES & ~jobLists, BASE_FEATURES | transfer]) { // 0.6.0, and a node of 0.8.0
+    const cluster = fakeCluster({ standalone: true, features });
+    await assert.rejects(connect(NODES[0], { WebSocket: cluster.Socket }), { code: 4, message: /older than 0.9.0: upgrade/ });
+    assert.equal(cluster.dials, 1);
+  }
+});
+
+test("standalone brokers are not watched", async (t) => {
+  const { pass, cluster, mq } = await start(t, NODES, { standalone: true });
   await pass(10000);
   assert.equal(cluster.dials, 1);
   mq.close();
