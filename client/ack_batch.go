@@ -44,18 +44,17 @@ func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	// A frame has only one result, so other callers' ACKs must not share a frame with these.
 	mb.acks.sendBuffered()
 	for i, m := range messages {
-		if i == len(messages)-1 || !m.Active() || !mb.canBufferAck(m) || mb.sub.leaveSent ||
-			mb.leaderlessMode.isActive() {
+		if i == len(messages)-1 || !m.Active() || !mb.canBufferAcks() {
 			waiter := make(chan error, 1)
 			b.trackResponse(waiter, mb.finishLocked(ackRequest{msg: m, op: protocol.OpAck, waiter: waiter}))
 			continue
 		}
-		mb.acks.bufferAck(m, 1, mb.connectedTicks-m.renewedTick, true)
+		mb.acks.bufferAck(m, 1, true)
 		if last := &part.bufferedAcks[len(part.bufferedAcks)-1]; last.waiter == nil {
 			last.waiter = make(chan error, 1)
 			b.trackResponse(last.waiter, nil)
 		}
-		mb.endDelivery(m, true)
+		mb.endDelivery(m)
 	}
 	mb.acks.sendBuffered()
 	mb.tryConfirmRevoke(part)

@@ -29,7 +29,6 @@ type ackRequest struct {
 	isRelease             bool            // a NACK that uses up no attempt
 	wasRefusedTemporarily bool            // it was refused temporarily; counted in ackStream.retryingMessageCount
 	lastRefusal           *protocol.Error // the latest temporary refusal
-	leaseAgeTicks         uint64          // ticks from the lease's last renewal until this request
 	waiter                chan error
 	details               *nackDetails // nil if there are none
 }
@@ -72,11 +71,12 @@ func (a *ackRequest) requestOp() protocol.Op {
 // wait for the response is buffered, until the connection's writer is free or another request is sent. The member's
 // lock guards the stream.
 type ackStream struct {
-	log                                 *slog.Logger
-	outbox                              *link.Outbox
-	subID, topicID                      uint16
-	supportsRanges, supportsNackDetails bool // the connection has FeatureDeliver and FeatureNackDetails
-	supportsLeaseDetach                 bool // the connection has FeatureSettle
+	log            *slog.Logger
+	outbox         *link.Outbox
+	subID, topicID uint16
+	// isLeaderless is set from the start of the leaderless mode until the member has joined again. No writer runs
+	// meanwhile, so nothing may be buffered.
+	isLeaderless bool
 
 	partitionsWithAcks   []*assignedPartition        // the partitions with buffered ACKs
 	rangeScratch         []protocol.AckRun           // scratch space for sendRanges
@@ -98,19 +98,19 @@ func (s *ackStream) send(a ackRequest) {
 	s.inflight.Push(a)
 }
 
-// bufferAck buffers the ACK of count messages, beginning with m, until sendBuffered is called. The argument held is the
-// age of their lease in ticks. If merge is set, the partition's last buffered request is extended where possible.
-func (s *ackStream) bufferAck(m *Message, count int, held uint64, merge bool) {
+// bufferAck buffers the ACK of count messages, beginning with m, until sendBuffered is called. If merge is set, the
+// partition's last buffered request is extended where possible.
+func (s *ackStream) bufferAck(m *Message, count int, merge bool) {
 	acks := m.assignedPartition.bufferedAcks
 	if len(acks) == 0 {
 		s.partitionsWithAcks = append(s.partitionsWithAcks, m.assignedPartition)
 	} else if last := &acks[len(acks)-1]; merge && last.isContinuedBy(m) &&
 		last.messageCount()+count <= maxMergedAcks {
-		last.mergedCount, last.leaseAgeTicks = last.mergedCount+uint16(count), max(last.leaseAgeTicks, held)
+		last.mergedCount += uint16(count)
 		return
 	}
 	m.assignedPartition.bufferedAcks = append(acks, ackRequest{
-		msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()), leaseAgeTicks: held,
+		msg: m, op: protocol.OpAck, mergedCount: uint16(count - m.count()),
 	})
 }
 
@@ -133,10 +133,8 @@ func (s *ackStream) writeFrame(a *ackRequest) {
 	if a.isRelease {
 		nack.Flags = protocol.NackFlagRelease
 	}
-	if s.supportsNackDetails {
-		a.details.addTo(&nack)
-	}
-	if s.supportsLeaseDetach && a.detachesLease() {
+	a.details.addTo(&nack)
+	if a.detachesLease() {
 		nack.Flags, nack.LeaseMs, nack.Token =
 			protocol.NackFlagDetach, a.details.leaseToDetach.remainingMs, a.details.leaseToDetach.token
 	}
@@ -201,7 +199,6 @@ func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 	switch {
 	case a.msg == nil: // from sendQuorumCheckAck; onResponse has handled a refusal
 	case refusal == nil:
-		delete(a.msg.assignedPartition.leaseAgeAtRefusal, a.msg.Sequence)
 		a.notifyWaiter(nil)
 	case refusal.Code == protocol.CodeDLQUnavailable:
 		// The decision to dead-letter the message is committed. The broker keeps trying to write the dead letter.
@@ -227,9 +224,6 @@ func (s *ackStream) applyResponse(a *ackRequest, refusal *protocol.Error) {
 	}
 	if a.wasRefusedTemporarily {
 		s.retryingMessageCount -= a.messageCount()
-	}
-	if a.reason == protocol.NackReject {
-		a.msg.assignedPartition.pendingRejectCount--
 	}
 }
 

@@ -73,7 +73,7 @@ func leavesWhileAHandlerHangs(t *testing.T, pull bool) {
 		topic.partitions[0].next["billing"] = 0 // nothing was acknowledged
 	})
 	release()
-	eventually(t, b, "all messages are acknowledged by a new member", func() bool { return len(b.acks) == 3 })
+	eventually(t, b, "all messages are acknowledged by a new member", func() bool { return len(b.acked) == 3 })
 	b.inspect(func() {
 		if len(b.subs) != 2 || b.subs[1].Flags&protocol.SubFlagRejoin != 0 {
 			t.Errorf("SUBs %+v", b.subs)
@@ -127,6 +127,6 @@ func TestConsumer_StaysInABroadcastGroupWhileAHandlerHangs(t *testing.T) {
 			}
 		})
 		release()
-		eventually(t, b, "the others are acknowledged", func() bool { return len(b.acks) == 2 })
+		eventually(t, b, "the others are acknowledged", func() bool { return len(b.acked) == 2 })
 	})
 }

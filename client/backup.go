@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -11,9 +9,5 @@ import (
 // Backup sends one BACKUP request to the leader and returns its result. It is the building block of "mortarmq backup",
 // which most users should run instead. The user needs the admin grant on all topics.
 func (c *Client) Backup(ctx context.Context, request protocol.Backup) ([]byte, error) {
-	result, err := c.link.Call(ctx, request.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeUnknownOp) {
-		return nil, fmt.Errorf("online backup: %w", ErrBrokerTooOld)
-	}
-	return result, err
+	return c.link.Call(ctx, request.AppendFrame(nil))
 }

@@ -62,7 +62,7 @@ type BatchMessage struct {
 // Properties decodes the message's headers, tag, id and producer time. Header values are borrowed, like Key and Value.
 func (m *BatchMessage) Properties() Properties { return m.properties.decode() }
 
-// StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
+// StoredAt returns when the broker stored the message.
 func (m *BatchMessage) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 
 // Fail marks this message as failed, as if a Handler had returned err for it. The message is retried, or dead-lettered

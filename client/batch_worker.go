@@ -241,7 +241,7 @@ func (a *batchAcks) ackAll(claimed []*Message) {
 // instead, ack sends the requests without a response channel, and attaches the channel to them afterward.
 func (a *batchAcks) ack(list []*Message) {
 	mb, waiter := a.member, a.results
-	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
+	together := waiter != nil && len(list) > 1 && !mb.acks.isLeaderless
 	if together {
 		mb.acks.sendBuffered() // send the ACKs of other batches first
 		waiter = nil

@@ -103,7 +103,7 @@ func (r *batchRun) requireResponses(t *testing.T, acked []uint64, nacked map[uin
 		for _, a := range b.acks {
 			got = append(got, a.Sequence)
 		}
-		for _, frame := range b.v2.ranges {
+		for _, frame := range b.ranges {
 			for _, run := range frame.Runs {
 				got = append(got, sequences(run.Sequence, int(run.Count))...)
 			}
@@ -154,7 +154,7 @@ func TestRunBatch_SendsOneRangeAndOneCreditAndWidensTheDefaultWindow(t *testing.
 				t.Errorf("the window was not widened: %+v", credits)
 			}
 			want := []protocol.AckRun{{Sequence: 1, Count: 200, DeliveryID: 5001}}
-			if got := r.broker.v2.ranges; len(got) != 1 || !slices.Equal(got[0].Runs, want) || len(credits) != 1 {
+			if got := r.broker.ranges; len(got) != 1 || !slices.Equal(got[0].Runs, want) || len(credits) != 1 {
 				t.Errorf("ranges %+v, credits %+v", got, credits)
 			}
 		})
@@ -194,7 +194,7 @@ func TestRunBatch_AckedSendsOneRangeForMessagesThatWereStoredSingly(t *testing.T
 	}
 	r.broker.inspect(func() {
 		want := []protocol.AckRun{{Sequence: 1, Count: 5, DeliveryID: 5001}}
-		if got := r.broker.v2.ranges; len(got) != 1 || !slices.Equal(got[0].Runs, want) || len(r.broker.acks) > 0 {
+		if got := r.broker.ranges; len(got) != 1 || !slices.Equal(got[0].Runs, want) || len(r.broker.acks) > 0 {
 			t.Errorf("ranges %+v and %d single ACKs", got, len(r.broker.acks))
 		}
 	})
@@ -294,7 +294,7 @@ func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
 	r.deliver(runFrame(4, 3, 1))
 	b, ackedFirst := r.broker, false
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		ackedFirst = ackedFirst || (op == protocol.OpControlAck && len(b.v2.ranges) == 1)
+		ackedFirst = ackedFirst || (op == protocol.OpControlAck && len(b.ranges) == 1)
 		return protocol.AppendErr(nil, protocol.CodeUnknownGroup, op, ""), op == protocol.OpDeclare, false
 	})
 	b.inspect(func() {
@@ -308,8 +308,8 @@ func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
 	r.cancel()
 	<-r.done
 	b.inspect(func() {
-		if !ackedFirst || len(r.batches) > 0 || b.v2.ranges[0].Runs[0].Count != 3 {
-			t.Errorf("acknowledged first: %t, ranges: %+v", ackedFirst, b.v2.ranges)
+		if !ackedFirst || len(r.batches) > 0 || b.ranges[0].Runs[0].Count != 3 {
+			t.Errorf("acknowledged first: %t, ranges: %+v", ackedFirst, b.ranges)
 		}
 	})
 }
@@ -383,12 +383,12 @@ func TestRunBatch_RepeatsARangeAfterBackpressure(t *testing.T) {
 	r.results <- nil
 	eventually(t, b, "the range is repeated", func() bool {
 		r.sole().onTick()
-		return len(b.v2.ranges) > 0
+		return len(b.ranges) > 0
 	})
 	r.requireOutcome(t, sequences(1, 5), nil)
 }
 
-func TestRunBatch_WorksWithAVersion1Broker(t *testing.T) {
+func TestRunBatch_HandlesMessagesThatWereStoredSingly(t *testing.T) {
 	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 2), 300)
@@ -410,7 +410,7 @@ func TestRunBatch_WorksWithAVersion1Broker(t *testing.T) {
 	if err := errors.Join(err, k.Close(testContext(t))); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 600 })
+	eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == 600 })
 }
 
 // justCancelled is a context in the moment between its cancellation and the notice to those who wait for it.

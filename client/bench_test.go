@@ -50,7 +50,7 @@ func sink(nc net.Conn) {
 		n += got
 		at := 0
 		for {
-			op, payload, size, err := protocol.ParseFrame(buf[at:n])
+			op, payload, size, err := protocol.ParseFrameV2(buf[at:n])
 			if err != nil {
 				return
 			}
@@ -62,7 +62,18 @@ func sink(nc net.Conn) {
 			case protocol.OpPub:
 				result.Sequence++
 				out = result.AppendOK(out)
+			case protocol.OpConnect:
+				out = fakeConnectResult.AppendOK(out)
+			case protocol.OpPubBatch:
+				out = result.AppendBatchOK(out)
+			case protocol.OpAckRanges:
+				out = new(protocol.AckRangesResult).AppendOK(out)
 			case protocol.OpDeclare:
+				var m protocol.Declare
+				if m.Decode(payload) == nil && m.Flags == protocol.DeclareFlagIncarnation {
+					out = new(protocol.IncarnationResult).AppendOK(out)
+					break
+				}
 				topic := protocol.DeclareResult{TopicID: 1, Partitions: 4}
 				out = topic.AppendOK(out)
 			case protocol.OpSub:

@@ -63,7 +63,7 @@ func TestCallbacks_AssignComesBeforeTheFirstMessageRevokeBeforeTheConfirmation(t
 		go func() {
 			_ = k.Run(context.Background(), func(_ context.Context, m *Message) error { d.note("%s", m.Value); return nil })
 		}()
-		eventually(t, b, "both messages are acknowledged", func() bool { return len(b.acks) == 2 })
+		eventually(t, b, "both messages are acknowledged", func() bool { return len(b.acked) == 2 })
 		b.inspect(func() {
 			n := b.groups["billing"].conn.notice(protocol.NoticeRevoke, 0)
 			b.groups["billing"].conn.push(n.AppendFrame(nil))

@@ -59,6 +59,16 @@ func TestClient_RefusesBadNamesWithoutAskingTheBroker(t *testing.T) {
 	})
 }
 
+func TestUpdateGroup_RefusesAnInvalidName(t *testing.T) {
+	t.Parallel()
+	c, ctx := dialFake(t, newFakeBroker(t)), testContext(t)
+	for _, err := range []error{c.UpdateGroup(ctx, "orders", "a b", []byte(`{}`)), c.PauseGroup(ctx, "orders", "a b")} {
+		if !errors.Is(err, protocol.CodeMalformedPayload) {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
 func TestDial_ReportsAWrongToken(t *testing.T) {
 	t.Parallel()
 	b := newFakeBroker(t)
@@ -217,6 +227,9 @@ func TestClient_CloseEndsACallThatKeepsTrying(t *testing.T) {
 		c := dialFake(t, b, WithBackoff(pause, pause))
 		refused := make(chan struct{})
 		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			if op != protocol.OpDeclare {
+				return nil, false, false
+			}
 			close(refused)
 			return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
 		})

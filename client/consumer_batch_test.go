@@ -19,8 +19,9 @@ type gatedConsumer struct {
 }
 
 func newGatedConsumer(t *testing.T, opts ConsumerOptions) *gatedConsumer {
-	b := newBatchBroker(t)
+	b := newFakeBroker(t)
 	b.addTopic("orders", 2)
+	b.inspect(func() { b.lease = 5 * time.Second }) // which is renewed at every tick
 	g := &gatedConsumer{broker: b}
 	g.Consumer = newTestConsumer(t, dialFake(t, b, g.gate.option(), quick(time.Hour)), opts)
 	eventually(t, b, "the partitions are assigned", func() bool { return len(b.control) == 2 })
@@ -67,8 +68,8 @@ func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
 	})
 	b.inspect(func() {
 		want := []protocol.AckRun{{Sequence: 1, Count: 400, DeliveryID: 5001}, {Sequence: 402, Count: 599, DeliveryID: 5402}}
-		if len(b.v2.ranges) != 1 || !slices.Equal(b.v2.ranges[0].Runs, want) || len(b.acks) > 0 {
-			t.Errorf("ranges %+v, single ACKs %+v", b.v2.ranges, b.acks)
+		if len(b.ranges) != 1 || !slices.Equal(b.ranges[0].Runs, want) || len(b.acks) > 0 {
+			t.Errorf("ranges %+v, single ACKs %+v", b.ranges, b.acks)
 		}
 	})
 }
@@ -87,7 +88,7 @@ func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
 	})
 	eventually(t, k.broker, "the heartbeat has arrived", func() bool { return len(k.broker.beats) > 0 })
 	k.broker.inspect(func() {
-		if r := k.broker.v2.ranges; len(r) != 2 || len(r[0].Runs) != 2 || r[1].Partition != 1 || r[1].Runs[0].Count != 2 {
+		if r := k.broker.ranges; len(r) != 2 || len(r[0].Runs) != 2 || r[1].Partition != 1 || r[1].Runs[0].Count != 2 {
 			t.Errorf("ranges: %+v", r)
 		}
 	})

@@ -29,7 +29,6 @@ type messageSlots struct {
 	// activeReceiveLoops counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
 	// receiveDemand is how many messages the waiting calls of Receive can take.
 	activeReceiveLoops, receiveDemand int
-	hadReceiveLoop                    bool // activeReceiveLoops has been above 0
 	// usedSlots counts the unfinished messages, plus the handlers that are still running although their delivery has
 	// ended. handedOutCount counts the unfinished messages that the application got through Messages or Receive.
 	usedSlots, handedOutCount int
@@ -101,7 +100,7 @@ func (s *messageSlots) freeSlot() {
 
 // addReceiveLoops records that a call of Run, RunBatch or Messages has begun (n is 1) or ended (n is -1).
 func (s *messageSlots) addReceiveLoops(n int) {
-	s.updateAndNotify(nil, func() { s.activeReceiveLoops, s.hadReceiveLoop = s.activeReceiveLoops+n, true })
+	s.updateAndNotify(nil, func() { s.activeReceiveLoops += n })
 }
 
 func (s *messageSlots) setMinCapacity(n int) { s.updateAndNotify(nil, func() { s.minCapacity = n }) }
@@ -192,8 +191,8 @@ func (t *slotAccount) close() {
 }
 
 // creditWindow returns how many unfinished messages the member may have: those that it has now, plus the free slots
-// that are not reserved for other members. It also reports whether the application has stopped taking messages.
-func (t *slotAccount) creditWindow() (count int, stopped bool) {
+// that are not reserved for other members.
+func (t *slotAccount) creditWindow() int {
 	s := t.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,8 +201,7 @@ func (t *slotAccount) creditWindow() (count int, stopped bool) {
 		reserved = len(s.reservations)
 	}
 	t.startSurplusTimer()
-	stopped = s.closed || s.applicationLimit == 0 || (s.hadReceiveLoop && s.capacity() == 0)
-	return max(s.capacity()-(s.usedSlots-t.usedSlots)-reserved, 0), stopped
+	return max(s.capacity()-(s.usedSlots-t.usedSlots)-reserved, 0)
 }
 
 // startSurplusTimer starts the timer that releases surplus messages after surplusReleaseDelay, if there are more
@@ -252,7 +250,7 @@ func (t *slotAccount) handlerReturned(m *Message) {
 func (mb *member) releaseSurplus() {
 	t, s := mb.slotAccount, mb.slots
 	t.surplusTimerSet = false
-	if !mb.sub.supportsLeases || mb.sub.leaveSent {
+	if mb.sub.leaveSent {
 		return
 	}
 	for _, part := range mb.partitionsByID {

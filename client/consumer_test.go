@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -23,10 +24,11 @@ func quick(d time.Duration) Option { return func(c *config) { c.link.TickInterva
 
 const forever = 10000 * time.Hour
 
-// isProgress tells PROGRESS from an ACK.
-func isProgress(payload []byte) bool {
+// acknowledges reports whether a request is an ACK_RANGES, or an ACK that does more than renew a lease.
+func acknowledges(op protocol.Op, payload []byte) bool {
 	var m protocol.Ack
-	return m.Decode(payload) == nil && m.Flags&protocol.AckFlagProgress != 0
+	return op == protocol.OpAckRanges ||
+		(op == protocol.OpAck && m.Decode(payload) == nil && m.Flags&protocol.AckFlagProgress == 0)
 }
 
 func newTestConsumer(tb testing.TB, c *Client, opts ConsumerOptions) *Consumer {
@@ -104,13 +106,13 @@ func TestConsumer_ReceivesInOrderAndAcknowledges(t *testing.T) {
 			t.Fatalf("second Ack: %v", err)
 		}
 	}
-	eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 2100 })
+	eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == 2100 })
 	if got := k.Partitions(); !slices.Equal(got, []uint16{0, 1, 2}) {
 		t.Errorf("partitions %v", got)
 	}
 	b.inspect(func() {
 		sub := b.subs[0]
-		if string(sub.Group) != "billing" || sub.Flags != protocol.SubFlagStream || sub.CreditCount != 256 || sub.CreditBytes != 2<<20 || sub.StartPolicy != protocol.StartLatest {
+		if string(sub.Group) != "billing" || sub.Flags != protocol.SubFlagStream|protocol.SubFlagBatches|protocol.SubFlagLeases || sub.CreditCount != 256 || sub.CreditBytes != 2<<20 || sub.StartPolicy != protocol.StartLatest {
 			t.Errorf("SUB %+v", sub)
 		}
 		for _, a := range b.control {
@@ -118,7 +120,7 @@ func TestConsumer_ReceivesInOrderAndAcknowledges(t *testing.T) {
 				t.Errorf("CONTROL_ACK %+v", a)
 			}
 		}
-		for i, a := range b.acks {
+		for i, a := range b.acked {
 			if a.SubscriptionID != 7 || a.TopicID != topic.id || a.DeliveryID == 0 || a.OwnershipEpoch == 0 || a.Flags != 0 {
 				t.Fatalf("ACK %d: %+v", i, a)
 			}
@@ -159,7 +161,6 @@ func TestConsumer_FailuresOfHandlersAreLogged(t *testing.T) {
 }
 
 func TestConsumer_ReturnsCreditInBatches(t *testing.T) {
-	t.Parallel()
 	for _, c := range []struct {
 		name      string
 		opts      ConsumerOptions
@@ -173,38 +174,30 @@ func TestConsumer_ReturnsCreditInBatches(t *testing.T) {
 		{"at half of the bytes", ConsumerOptions{CreditBytes: 4000}, 1000, 10, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := newFakeBroker(t)
-			topic := b.addTopic("orders", 1)
-			for range c.messages {
-				topic.partitions[0].log = append(topic.partitions[0].log, protocol.Pub{Value: make([]byte, c.valueSize)})
-			}
-			k := newTestConsumer(t, dialFake(t, b), c.opts)
-			inHand := 0
-			for range c.messages / c.batch {
-				for _, m := range receive(t, k, c.batch) {
-					inHand++
-					if err := m.Ack(); err != nil {
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				topic := b.addTopic("orders", 1)
+				for range c.messages {
+					topic.partitions[0].log = append(topic.partitions[0].log, protocol.Pub{Value: make([]byte, c.valueSize)})
+				}
+				k := newTestConsumer(t, dialFake(t, b), c.opts)
+				for range c.messages {
+					if err := receive(t, k, 1)[0].Ack(); err != nil {
 						t.Fatal(err)
 					}
+					synctest.Wait() // no time passes, so only a threshold returns credit
 				}
-			}
-			eventually(t, b, "all credit is back", func() bool {
-				count, size := 0, 0
-				for _, credit := range b.credits {
-					count += int(credit.Count)
-					size += int(credit.Bytes)
-					if credit.Mode != protocol.CreditAdd || credit.SubscriptionID != 7 || credit.OwnershipEpoch != 0 {
-						t.Fatalf("CREDIT %+v", credit)
+				b.inspect(func() {
+					if len(b.credits) != c.messages/c.batch {
+						t.Errorf("%d CREDITs, want %d", len(b.credits), c.messages/c.batch)
 					}
-				}
-				return count == c.messages && size == c.messages*c.valueSize
-			})
-			b.inspect(func() {
-				for i, credit := range b.credits {
-					if int(credit.Count) > c.batch {
-						t.Errorf("CREDIT %d returns %d messages, the batch is %d", i, credit.Count, c.batch)
+					for _, credit := range b.credits {
+						if credit.Mode != protocol.CreditAdd || credit.SubscriptionID != 7 || credit.OwnershipEpoch != 0 ||
+							int(credit.Count) != c.batch || int(credit.Bytes) != c.batch*c.valueSize {
+							t.Errorf("CREDIT %+v, want a batch of %d", credit, c.batch)
+						}
 					}
-				}
+				})
 			})
 		})
 	}
@@ -321,7 +314,7 @@ func TestConsumer_RunEndsMessagesByTheHandlersResult(t *testing.T) {
 			return nil
 		})
 	}()
-	eventually(t, b, "all are answered", func() bool { return len(b.acks) == 1 && len(b.nacks) == 3 })
+	eventually(t, b, "all are answered", func() bool { return len(b.acked) == 1 && len(b.nacks) == 3 })
 	cancel()
 	if err := <-ran; err != nil {
 		t.Error(err)
@@ -365,7 +358,7 @@ func TestConsumer_AHandlerThatIsStoppedHasNotFailed(t *testing.T) {
 	if err != nil || !slices.Equal(seen, []uint64{2, 3}) {
 		t.Errorf("the next Run: messages %v, %v", seen, err)
 	}
-	eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 3 })
+	eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == 3 })
 	b.inspect(func() {
 		if len(b.nacks) != 0 {
 			t.Errorf("NACKs %+v", b.nacks)
@@ -404,7 +397,7 @@ func TestConsumer_RunKeepsTheOrderOfEachPartition(t *testing.T) {
 			return nil
 		})
 	}()
-	eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 2000 })
+	eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == 2000 })
 	cancel()
 	if err := <-ran; err != nil {
 		t.Error(err)
@@ -559,8 +552,8 @@ func TestConsumer_CloseSendsTheLastAcks(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.inspect(func() {
-		if len(b.acks) != 20 || b.beats[len(b.beats)-1].State != protocol.MemberLeave {
-			t.Errorf("%d ACKs before LEAVE", len(b.acks))
+		if len(b.acked) != 20 || b.beats[len(b.beats)-1].State != protocol.MemberLeave {
+			t.Errorf("%d ACKs before LEAVE", len(b.acked))
 		}
 	})
 }
@@ -650,7 +643,7 @@ func TestConsumer_ARevokeWaitsForTheMessageAtHand(t *testing.T) {
 	close(goOn)
 	eventually(t, b, "the REVOKE is confirmed behind the ACK", func() bool {
 		// The repeated notice may arrive after the confirmation, and is confirmed as well then.
-		return len(b.control) >= 2 && b.control[1].Kind == protocol.NoticeRevoke && b.control[1].Result == protocol.ControlOK && len(b.acks) == 1
+		return len(b.control) >= 2 && b.control[1].Kind == protocol.NoticeRevoke && b.control[1].Result == protocol.ControlOK && len(b.acked) == 1
 	})
 	eventually(t, b, "the credit of all five is back", func() bool {
 		n := 0
@@ -805,77 +798,15 @@ func TestConsumer_WhatWaitsBehindASlowMessageKeepsItsLease(t *testing.T) {
 				}
 				goOn()
 				eventually(t, b, "all others are acknowledged as they were delivered", func() bool {
-					return len(b.acks) == messages-1
+					return len(b.acked) == messages-1
 				})
 			})
 		})
 	}
 }
 
-// The first renewal comes after a third of the lease that the group is taken to have: by then a shorter one has run out. That shows when the
-// message comes again, whether it was still at work here or acknowledged too late.
-func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
-	for name, tt := range map[string]struct {
-		ack   bool
-		tick  time.Duration
-		least uint64
-	}{
-		"by a renewal": {false, 100 * time.Millisecond, 10},
-		"by an ACK":    {true, 400 * time.Millisecond, 4}, // which must come before the first renewal, after 10
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T) {
-				b := newFakeBroker(t)
-				topic := b.addTopic("orders", 1)
-				b.fill(topic, 1)
-				b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-					return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpAck, false
-				})
-				k := newTestConsumer(t, dialFake(t, b, quick(tt.tick)), ConsumerOptions{Lease: defaultLease, MaxProcessing: forever})
-				m := receive(t, k, 1)[0]
-				if tt.ack {
-					waitTicks(k, 4)
-					if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) {
-						t.Fatal(err)
-					}
-				}
-				await.Equal(t, "the delivery ends", false, m.Active)
-				b.inspect(func() {
-					c := b.groups["billing"].conn
-					c.push(c.message(&topic.partitions[0].log[0], 0, 1, 2).AppendFrame(nil))
-				})
-				receive(t, k, 1)
-				k.sole().mu.Lock()
-				defer k.sole().mu.Unlock()
-				if k.sole().leaseTerms.lengthTicks < tt.least || k.sole().leaseTerms.lengthTicks >= 30 {
-					t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
-				}
-			})
-		})
-	}
-}
-
-// Broadcast groups have one attempt: what a lease has run out for doesn't come again.
-func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
-	t.Parallel()
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpAck, false
-	})
-	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{Broadcast: true, MaxProcessing: forever})
-	if err := receive(t, k, 1)[0].AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) {
-		t.Fatal(err)
-	}
-	k.sole().mu.Lock()
-	defer k.sole().mu.Unlock()
-	if k.sole().leaseTerms.lengthTicks >= 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
-	}
-}
-
-// A reset of the group ends deliveries long before their lease is over. That says nothing about the lease.
-func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
+// A reset of the group ends deliveries long before their lease is over.
+func TestConsumer_ARefusedRenewalEndsTheDelivery(t *testing.T) {
 	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 2)
@@ -891,11 +822,6 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 		t.Error(err)
 	}
 	eventually(t, b, "PROGRESS was refused", func() bool { return !messages[1].Active() })
-	k.sole().mu.Lock()
-	defer k.sole().mu.Unlock()
-	if k.sole().leaseTerms.lengthTicks != 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().leaseTerms.lengthTicks)
-	}
 }
 
 func TestConsumer_ARedeliveryEndsTheOlderDelivery(t *testing.T) {
@@ -923,7 +849,7 @@ func TestConsumer_SendsARefusedAckAgain(t *testing.T) {
 		m := receive(t, k, 1)[0]
 		refused := 0
 		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-			if op == protocol.OpAck && !isProgress(payload) && refused < 2 {
+			if acknowledges(op, payload) && refused < 2 {
 				refused++
 				return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
 			}
@@ -933,8 +859,8 @@ func TestConsumer_SendsARefusedAckAgain(t *testing.T) {
 			t.Error(err)
 		}
 		b.inspect(func() {
-			if refused != 2 || len(b.acks) != 1 {
-				t.Errorf("refused %d times, %d ACKs", refused, len(b.acks))
+			if refused != 2 || len(b.acked) != 1 {
+				t.Errorf("refused %d times, %d ACKs", refused, len(b.acked))
 			}
 		})
 	})
@@ -949,7 +875,7 @@ func TestConsumer_SaysThatARefusedAckMayHaveCounted(t *testing.T) {
 		m := receive(t, k, 1)[0]
 		codes := []protocol.ErrorCode{protocol.CodeReadOnlyDegraded, protocol.CodeUnknownDelivery}
 		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-			if op != protocol.OpAck || isProgress(payload) || len(codes) == 0 {
+			if !acknowledges(op, payload) || len(codes) == 0 {
 				return nil, false, false
 			}
 			code := codes[0]
@@ -969,7 +895,7 @@ func TestConsumer_StopsReadingWhileItsAcksAreRefused(t *testing.T) {
 		b.fill(topic, 200)
 		readOnly, refused := true, 0
 		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-			if op == protocol.OpAck && !isProgress(payload) && readOnly {
+			if acknowledges(op, payload) && readOnly {
 				refused++
 				return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
 			}
@@ -986,7 +912,7 @@ func TestConsumer_StopsReadingWhileItsAcksAreRefused(t *testing.T) {
 		})
 		eventually(t, b, "everything is acknowledged", func() bool {
 			distinct := map[uint64]bool{}
-			for _, a := range b.acks {
+			for _, a := range b.acked {
 				distinct[a.Sequence] = true
 			}
 			return len(distinct) == 200
@@ -1161,12 +1087,12 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 			})
 		}()
 		eventually(t, b, "messages behind it are acknowledged", func() bool {
-			return len(b.acks) > 0 && b.acks[len(b.acks)-1].Sequence > 100
+			return len(b.acked) > 0 && b.acked[len(b.acked)-1].Sequence > 100
 		})
 		b.inspect(func() {
-			for _, a := range b.acks {
-				if a.Flags != 0 && a.Sequence >= 100 {
-					t.Errorf("ACK up to %d covers the rejected message", a.Sequence)
+			for _, a := range b.acked {
+				if a.Sequence == 100 {
+					t.Error("the rejected message was acknowledged")
 				}
 			}
 			refuse = false
@@ -1177,10 +1103,7 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 			return len(b.nacks) == 1 && len(k.sole().acks.retryQueue) == 0 && k.sole().acks.inflight.Len() == 0
 		})
 		close(goOn)
-		eventually(t, b, "messages are acknowledged together again", func() bool {
-			last := b.acks[len(b.acks)-1]
-			return last.Sequence == total && last.Flags == protocol.AckFlagCumulative
-		})
+		eventually(t, b, "all others are acknowledged", func() bool { return len(b.acked) == total-1 })
 	})
 }
 
@@ -1207,35 +1130,19 @@ func TestConsumer_CumulativeAcksNeverCoverAMessageThatFailed(t *testing.T) {
 	}()
 	eventually(t, b, "the message was refused", func() bool { return len(b.nacks) == 1 })
 	b.inspect(func() {
-		for _, a := range b.acks {
-			if a.Flags != 0 && a.Sequence >= 100 {
-				t.Errorf("ACK up to %d covers what failed", a.Sequence)
+		for _, a := range b.acked {
+			if a.Sequence == 100 {
+				t.Error("the message that failed was acknowledged")
 			}
 		}
 		c := b.groups["billing"].conn
 		c.push(c.message(&topic.partitions[0].log[99], 0, 100, 2).AppendFrame(nil))
 	})
 	close(goOn)
-	acknowledged := func() int {
-		n, upTo := map[uint64]bool{}, uint64(0)
-		for _, a := range b.acks {
-			if a.Flags == protocol.AckFlagCumulative {
-				upTo = max(upTo, a.Sequence)
-			}
-			n[a.Sequence] = true
-		}
-		if upTo >= 100 && !n[100] {
-			t.Fatal("100 was acknowledged along with others")
-		}
-		for i := range upTo {
-			n[i+1] = true
-		}
-		return len(n)
-	}
-	eventually(t, b, "all are acknowledged", func() bool { return acknowledged() == total })
+	eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == total })
 	b.inspect(func() {
-		if len(b.acks) >= total-50 {
-			t.Errorf("%d ACKs for %d messages", len(b.acks), total)
+		if frames := len(b.acks) + len(b.ranges); frames >= total-50 {
+			t.Errorf("%d ACKs for %d messages", frames, total)
 		}
 	})
 }

@@ -54,10 +54,9 @@ func (m *Record) dueMs() uint64 {
 	return uint64(max(m.DeliverAt.Add(time.Millisecond-1).UnixMilli(), 0))
 }
 
-// flagsWithDueTime returns a frame's flags, and the bytes that its due time adds. The argument accepted says whether
-// the broker supports due times; if not, the due time is left out.
-func (o *pubOptions) flagsWithDueTime(accepted bool) (flags uint16, extra int) {
-	if !accepted || o.dueMs == 0 {
+// flagsWithDueTime returns a frame's flags, and the bytes that its due time adds.
+func (o *pubOptions) flagsWithDueTime() (flags uint16, extra int) {
+	if o.dueMs == 0 {
 		return o.flags, 0
 	}
 	return o.flags | protocol.PubFlagDue, protocol.PubDueLen

@@ -113,9 +113,8 @@
 //
 // # Older brokers
 //
-// The client works with every released broker. A call that a broker does not support fails with [ErrBrokerTooOld]. One
-// that needs an upgrade to be finalized fails with [ErrFeatureNotEnabled]. A Producer that was connected before
-// finalizing starts to batch on its next connection.
+// The client works with brokers of release 0.9.0 and later. [Dial] refuses older ones with [ErrBrokerTooOld]. A call
+// that needs an upgrade to be finalized fails with [ErrFeatureNotEnabled].
 //
 // # Calls for MortarMQ's own tools
 //

@@ -44,6 +44,8 @@ var (
 	ErrValueTooLarge = errors.New("client: the value is longer than 16776192 bytes")
 	// ErrNoTLS reports that WithTLS was given, but the broker does not use TLS.
 	ErrNoTLS = link.ErrNoTLS
+	// ErrBrokerTooOld refuses the connection to a broker from before release 0.9.0. Upgrade brokers before clients.
+	ErrBrokerTooOld = link.ErrBrokerTooOld
 	// ErrDeliveryTimeout ends a publish that got no final response within ProducerOptions.DeliveryTimeout. The broker
 	// may or may not have stored it. It wraps the last error.
 	ErrDeliveryTimeout = errors.New("client: delivery timed out; the message may or may not be stored")

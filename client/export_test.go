@@ -16,9 +16,9 @@ func (exampleTB) Errorf(f string, args ...any) { panic(fmt.Sprintf(f, args...)) 
 // StartExampleBroker starts a broker for the examples and returns its address.
 func StartExampleBroker() string { return newFakeBroker(exampleTB{}).addr() }
 
-// StartExampleBatchBroker is StartExampleBroker at feature level 2, with a topic "orders".
+// StartExampleBatchBroker is StartExampleBroker with a topic "orders".
 func StartExampleBatchBroker() string {
-	b := newBatchBroker(exampleTB{})
+	b := newFakeBroker(exampleTB{})
 	b.addTopic("orders", 1)
 	return b.addr()
 }

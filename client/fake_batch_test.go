@@ -14,14 +14,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// fakeV2 is the fake broker's side of protocol version 2.
-type fakeV2 struct {
-	protocol.ConnectResult
-	incarnation uint64
-	batches     []protocol.PubBatch // as received, resends included
-	ranges      []protocol.AckRanges
-	records     map[fakePosition][]byte // each message of a batch, as a stored batch of one
-	tx          fakeTx
+// fakeBatches is the fake broker's side of PUB_BATCH and ACK_RANGES.
+type fakeBatches struct {
+	batches []protocol.PubBatch // as received, resends included
+	ranges  []protocol.AckRanges
+	records map[fakePosition][]byte // each message of a batch, as a stored batch of one
 }
 
 type fakePosition struct {
@@ -31,43 +28,33 @@ type fakePosition struct {
 
 const fakeStoredAtMs = 1_700_000_000_000
 
-func newBatchBroker(tb testing.TB) *fakeBroker {
-	b := newFakeBroker(tb)
-	b.inspect(func() {
-		b.v2 = &fakeV2{
-			ConnectResult: protocol.ConnectResult{Features: protocol.FeaturePublishBatch | protocol.FeatureDeliver, FeatureLevel: 2},
-			records:       map[fakePosition][]byte{},
-		}
-	})
-	return b
-}
-
-// requestV2 serves what differs from version 1, and reports whether it did.
-func (c *fakeConn) requestV2(op protocol.Op, payload []byte) bool {
+// requestBatches serves PUB_BATCH and ACK_RANGES, and reports whether op is one of them.
+func (c *fakeConn) requestBatches(op protocol.Op, payload []byte) bool {
 	var (
-		declare protocol.Declare
-		pub     protocol.PubBatch
-		ranges  protocol.AckRanges
+		pub    protocol.PubBatch
+		ranges protocol.AckRanges
 	)
-	switch v2 := c.b.v2; {
-	case v2 == nil:
-		return false
-	case op == protocol.OpConnect:
-		c.out = v2.AppendOK(c.out)
-	case op == protocol.OpDeclare && declare.Decode(payload) == nil && declare.Flags == protocol.DeclareFlagIncarnation:
-		c.out = (&protocol.IncarnationResult{Incarnation: v2.incarnation}).AppendOK(c.out)
+	switch {
 	case op == protocol.OpPubBatch && pub.Decode(bytes.Clone(payload)) == nil:
-		v2.batches = append(v2.batches, pub)
+		c.b.batches = append(c.b.batches, pub)
 		c.pubBatch(&pub)
 	case op == protocol.OpAckRanges && ranges.Decode(payload) == nil:
-		v2.ranges = append(v2.ranges, ranges)
-		c.out = new(protocol.AckRangesResult).AppendOK(c.out)
-	case op == protocol.OpTxPrepare || op == protocol.OpTxEnd || op == protocol.OpTxListen:
-		c.requestTx(op, payload)
+		c.ackRanges(&ranges)
 	default:
 		return false
 	}
 	return true
+}
+
+func (c *fakeConn) ackRanges(m *protocol.AckRanges) {
+	c.b.ranges = append(c.b.ranges, *m)
+	for _, run := range m.Runs {
+		for i := range uint64(run.Count) {
+			c.b.acked = append(c.b.acked, protocol.Ack{SubscriptionID: m.SubscriptionID, TopicID: uint16(m.TopicID),
+				Partition: m.Partition, Sequence: run.Sequence + i, DeliveryID: run.DeliveryID + i, OwnershipEpoch: m.OwnershipEpoch})
+		}
+	}
+	c.out = new(protocol.AckRangesResult).AppendOK(c.out)
 }
 
 // pubBatch publishes each message as a PUB and responds with the outcome of the first.
@@ -90,18 +77,16 @@ func (c *fakeConn) pubBatch(m *protocol.PubBatch) {
 		if s.Sequence == 0 {
 			earlier = r.AppendBatchOK(earlier)
 		}
-		c.b.v2.records[fakePosition{uint16(m.TopicID), m.Partition, r.Sequence}] = batchRecord(r.Sequence, repeatedBatch(s.Message, 1, batch.None))
+		c.b.records[fakePosition{uint16(m.TopicID), m.Partition, r.Sequence}] = batchRecord(r.Sequence, repeatedBatch(s.Message, 1, batch.None))
 	}
 	c.out = earlier
 }
 
 // appendDelivery appends m as a MSG_BATCH if it was published in a batch, and otherwise as a MSG.
 func (c *fakeConn) appendDelivery(dst []byte, m *protocol.Msg) []byte {
-	if c.sub.Flags&protocol.SubFlagBatches != 0 {
-		if record := c.b.v2.records[fakePosition{m.TopicID, m.Partition, m.Sequence}]; record != nil {
-			return (&protocol.MsgBatch{SubscriptionID: m.SubscriptionID, TopicID: uint32(m.TopicID), Partition: m.Partition, Sequence: m.Sequence,
-				Count: 1, DeliveryID: m.DeliveryID, Attempt: m.Attempt, OwnershipEpoch: m.OwnershipEpoch, Records: record}).AppendFrame(dst)
-		}
+	if record := c.b.records[fakePosition{m.TopicID, m.Partition, m.Sequence}]; record != nil {
+		return (&protocol.MsgBatch{SubscriptionID: m.SubscriptionID, TopicID: uint32(m.TopicID), Partition: m.Partition, Sequence: m.Sequence,
+			Count: 1, DeliveryID: m.DeliveryID, Attempt: m.Attempt, OwnershipEpoch: m.OwnershipEpoch, Records: record}).AppendFrame(dst)
 	}
 	return m.AppendFrame(dst)
 }
@@ -124,12 +109,6 @@ func batchRecord(sequence uint64, value []byte) []byte {
 	be.PutUint64(b[40:], fakeStoredAtMs)
 	be.PutUint32(b[4:], crc32.Checksum(b[8:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
-}
-
-// refuseVersion2 is a hook that makes the fake broker respond to CONNECT as the first release does.
-func refuseVersion2(_ *fakeConn, op protocol.Op, payload []byte) (reply []byte, handled, hangUp bool) {
-	refused := op == protocol.OpConnect && payload[0] != protocol.WireVersion
-	return protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, op, ""), refused, refused
 }
 
 // writeGate blocks a client's writes while it is locked, so that a test decides what gathers.

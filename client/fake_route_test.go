@@ -25,10 +25,10 @@ type fakeShare struct {
 func newFakeGroups(tb testing.TB, placed int, partitions ...int) fakeGroups {
 	var groups fakeGroups
 	for i, n := range partitions {
-		b := newBatchBroker(tb)
+		b := newFakeBroker(tb)
 		g := &fakeShare{fakeBroker: b, log: b.addTopic("orders", n), follows: map[*fakeConn]bool{},
 			share: Share{Group: fmt.Sprint("g", i), ClusterID: [16]byte{byte(i + 1)}, Addrs: []string{b.addr()}, Partitions: uint16(n)}}
-		b.inspect(func() { b.v2.ClusterID = g.share.ClusterID })
+		b.inspect(func() { b.ClusterID = g.share.ClusterID })
 		b.hook(g.request)
 		groups = append(groups, g)
 	}

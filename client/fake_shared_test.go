@@ -4,7 +4,7 @@ import "github.com/mortarmq/mortarmq/protocol"
 
 // StartExampleSharedBroker is StartExampleBatchBroker with a topic "jobs", whose groups are all shared.
 func StartExampleSharedBroker() string {
-	b := newBatchBroker(exampleTB{})
+	b := newFakeBroker(exampleTB{})
 	b.addTopic("jobs", 1)
 	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) (reply []byte, handled, hangUp bool) {
 		var sub protocol.Sub

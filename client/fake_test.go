@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -23,14 +24,20 @@ type fakeBroker struct {
 	groups map[string]*fakeGroup
 	nextID uint64
 
-	v2    *fakeV2 // nil: protocol version 1
+	protocol.ConnectResult
+	fakeBatches
+	tx          fakeTx
+	incarnation uint64
+	lease       time.Duration // of every group
+
 	token string
 	// onFrame may take a request over: it returns frames to send in answer, and whether to close the connection then.
 	// It is called with mu held. nil, false, false leaves the request to the broker.
 	onFrame func(c *fakeConn, op protocol.Op, payload []byte) (reply []byte, handled, hangUp bool)
 	seen    map[protocol.Op]int
 	credits []protocol.Credit
-	acks    []protocol.Ack // without PROGRESS
+	acks    []protocol.Ack // those in ACK frames, without PROGRESS
+	acked   []protocol.Ack // the same, and one for each message of an ACK_RANGES
 	renewed []protocol.Ack // PROGRESS: they come whenever the machine is slow
 	nacks   []protocol.Nack
 	control []protocol.ControlAck
@@ -79,6 +86,11 @@ type fakeSub struct {
 	owned     map[uint16]bool
 }
 
+// fakeConnectResult is that of a standalone broker of release 0.9.0.
+var fakeConnectResult = protocol.ConnectResult{
+	Features: protocol.BaseFeatures | protocol.FeaturePublishBatch | protocol.FeatureTransactions, FeatureLevel: 6,
+}
+
 func newFakeBroker(tb testing.TB) *fakeBroker {
 	tb.Helper()
 	ln, err := testListen()
@@ -86,7 +98,9 @@ func newFakeBroker(tb testing.TB) *fakeBroker {
 		tb.Fatal(err)
 	}
 	b := &fakeBroker{tb: tb, ln: ln, conns: map[*fakeConn]bool{}, topics: map[string]*fakeTopic{},
-		groups: map[string]*fakeGroup{}, seen: map[protocol.Op]int{}, nextID: 100}
+		groups: map[string]*fakeGroup{}, seen: map[protocol.Op]int{}, nextID: 100, lease: defaultLease}
+	b.ConnectResult = fakeConnectResult
+	b.records, b.tx.outcomes = map[fakePosition][]byte{}, map[protocol.TxID]protocol.TxDecision{}
 	b.wg.Add(1)
 	go b.accept()
 	tb.Cleanup(b.close)
@@ -246,13 +260,13 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 			c.out = protocol.AppendOKEmpty(c.out, protocol.OpPull)
 		}
 	}
-	if c.b.onFrame != nil {
+	if c.b.onFrame != nil && !isIntroduction(op, payload) {
 		if reply, handled, hangUp := c.b.onFrame(c, op, payload); handled {
 			c.out = append(c.out, reply...)
 			return hangUp
 		}
 	}
-	if c.requestV2(op, payload) {
+	if c.requestBatches(op, payload) {
 		return false
 	}
 	decode := func(m interface{ Decode([]byte) error }) {
@@ -268,7 +282,16 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 			c.out = protocol.AppendErr(c.out, protocol.CodeAuthFailed, op, "")
 			return true
 		}
-		c.out = protocol.AppendOKEmpty(c.out, op)
+		c.out = c.b.ConnectResult.AppendOK(c.out)
+	case protocol.OpPartitions:
+		c.out = new(protocol.PartitionsResult).AppendOK(c.out)
+	case protocol.OpStats, protocol.OpDefinition:
+		c.out = protocol.AppendErr(c.out, protocol.CodeFeatureNotEnabled, op, "")
+	case protocol.OpRoute:
+		c.out = new(protocol.RouteResult).AppendOK(c.out)
+	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen:
+		c.requestTx(op, payload)
+	case protocol.OpIdentify: // it has no response
 	case protocol.OpPing:
 		c.out = protocol.AppendOKEmpty(c.out, op)
 	case protocol.OpDeclare:
@@ -287,7 +310,7 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 		var m protocol.Ack
 		decode(&m)
 		if m.Flags&protocol.AckFlagProgress == 0 {
-			c.b.acks = append(c.b.acks, m)
+			c.b.acks, c.b.acked = append(c.b.acks, m), append(c.b.acked, m)
 		} else if m.DeliveryID != 0 { // not inquire's
 			c.b.renewed = append(c.b.renewed, m)
 		}
@@ -315,10 +338,13 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 		var m protocol.Credit
 		decode(&m)
 		c.b.credits = append(c.b.credits, m)
-		if m.Mode == protocol.CreditSet {
+		switch m.Mode {
+		case protocol.CreditSet:
 			c.sub.count, c.sub.bytes = int(m.Count), int(m.Bytes)
 			c.sub.CreditCount, c.sub.CreditBytes = m.Count, m.Bytes
-		} else {
+		case protocol.CreditResize:
+			c.sub.count, c.sub.CreditCount = c.sub.count+int(m.Count)-int(c.sub.CreditCount), m.Count
+		case protocol.CreditAdd:
 			c.sub.count = min(c.sub.count+int(m.Count), int(c.sub.CreditCount))
 			c.sub.bytes = min(c.sub.bytes+int(m.Bytes), int(c.sub.CreditBytes))
 		}
@@ -346,10 +372,19 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 	return false
 }
 
+// isIntroduction reports whether a request is the empty PARTITIONS that follows every CONNECT.
+func isIntroduction(op protocol.Op, payload []byte) bool {
+	var m protocol.PartitionsQuery
+	return op == protocol.OpPartitions && m.Decode(payload) == nil && m.TopicID == 0
+}
+
 func (c *fakeConn) declare(m *protocol.Declare) {
 	t := c.b.topics[string(m.Topic)]
 	r := protocol.DeclareResult{Existed: true}
 	switch {
+	case m.Flags == protocol.DeclareFlagIncarnation:
+		c.out = (&protocol.IncarnationResult{Incarnation: c.b.incarnation}).AppendOK(c.out)
+		return
 	case m.Flags&protocol.DeclareFlagDelete != 0:
 		delete(c.b.topics, string(m.Topic))
 	case t == nil && m.Flags&protocol.DeclareFlagLookup != 0:
@@ -445,6 +480,7 @@ func (c *fakeConn) subscribe(m *protocol.Sub) {
 		count: int(m.CreditCount), bytes: int(m.CreditBytes)}
 	r := protocol.SubResult{SubscriptionID: 7, MemberID: g.member, MembershipEpoch: uint32(g.epoch), AssignmentEpoch: uint32(g.epoch)}
 	c.out = r.AppendOK(c.out)
+	c.out = (&protocol.Lease{SubscriptionID: r.SubscriptionID, LeaseMs: uint32(c.b.lease.Milliseconds())}).AppendFrame(c.out)
 	for i := range t.partitions {
 		if rejoin {
 			c.sub.owned[uint16(i)] = true
@@ -489,7 +525,7 @@ func (c *fakeConn) deliverUpTo(n int) bool {
 				c.out = protocol.AppendErr(c.out, protocol.CodeMessageExceedsCredit, op, "too large")
 				return false
 			}
-			if n == 0 || s.count == 0 || s.bytes < cost {
+			if n == 0 || s.count <= 0 || s.bytes < cost {
 				return true
 			}
 			n--

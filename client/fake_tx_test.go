@@ -15,21 +15,14 @@ type fakeTx struct {
 }
 
 func newTxBroker(tb testing.TB) *fakeBroker {
-	b := newBatchBroker(tb)
+	b := newFakeBroker(tb)
 	b.addTopic("orders", 1)
-	b.inspect(func() {
-		b.v2.Features |= protocol.FeatureTransactions
-		b.v2.tx.outcomes = map[protocol.TxID]protocol.TxDecision{}
-	})
 	return b
 }
 
-// StartExampleTxBroker is StartExampleBatchBroker with transactions.
-func StartExampleTxBroker() string { return newTxBroker(exampleTB{}).addr() }
-
 func (c *fakeConn) requestTx(op protocol.Op, payload []byte) {
 	var (
-		tx      = &c.b.v2.tx
+		tx      = &c.b.tx
 		prepare protocol.TxPrepare
 		end     protocol.TxEnd
 	)

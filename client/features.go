@@ -28,9 +28,6 @@ func (c *Client) Features(ctx context.Context) (features protocol.Features, err 
 func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize}
 	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag
-		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "the broker supports only feature level 1; upgrade every node, then try again"}
-	}
 	var result protocol.FinalizeResult
 	if err == nil {
 		err = result.Decode(payload)
@@ -42,14 +39,10 @@ func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 }
 
 // CheckFinalize runs the checks of Finalize and changes nothing. It returns the feature level in effect, and the one
-// that Finalize would return. If the leader runs 0.5.0 or older, the error matches ErrFeatureNotEnabled.
+// that Finalize would return.
 func (c *Client) CheckFinalize(ctx context.Context) (level, target uint16, err error) {
 	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize | protocol.DeclareFlagDryRun}
 	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeMalformedPayload) { // 0.5.0 and older allow no other flag with FINALIZE
-		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "a node runs 0.5.0 or older, which has " +
-			"no dry run, and nothing was changed; upgrade every node, then try again"}
-	}
 	var result protocol.FinalizePreview
 	if err == nil {
 		err = result.Decode(payload)

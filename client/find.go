@@ -70,7 +70,7 @@ type FindResult struct {
 // includes messages that are delayed, cancelled or already acknowledged.
 //
 // In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the
-// topic does not exist, and ErrBrokerTooOld if the broker cannot search.
+// topic does not exist.
 //
 // On a spread topic it searches the shares in order. If a replica group that it needs does not respond, it fails with a
 // *ShareError; name the other groups' partitions to search those.
@@ -197,9 +197,6 @@ func (f *finder) searchPlainTopic(l *readConn) error {
 
 // searchOnConn continues the search on a connection.
 func (f *finder) searchOnConn(l *readConn) error {
-	if !l.BrokerInfo.Features.Has(protocol.FeatureQuery) {
-		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
-	}
 	f.argumentErr = f.bindTopic(l)
 	if f.argumentErr != nil {
 		return nil // another node would not help

@@ -23,7 +23,7 @@ type Record struct {
 	Delay time.Duration
 	// DeliverAt, if set, replaces Delay. Messages of a partition with the same DeliverAt are delivered in order. A time
 	// in the past means no delay, but one in early 1970 that is plausible only as Unix seconds is refused with ErrDelay.
-	// It is converted to a delay, by this host's clock, if the feature level is below 3 or that clock is minutes off.
+	// It is converted to a delay, by this host's clock, if that clock is minutes off.
 	// Each message is then late by the time that it takes to store.
 	DeliverAt time.Time
 	// Tag is not sent; it comes back in Result.Tag.

@@ -2,10 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
-
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // GroupSettings returns a consumer group's settings, as JSON for GroupOptions, ConsumerOptions or SetGroup. The error
@@ -22,9 +19,6 @@ func (c *Client) GroupSettings(ctx context.Context, topic, group string) (settin
 		if settings, err = c.findGroupSettings(ctx, route, group); settings == nil && err == nil {
 			err = ErrUnknownGroup
 		}
-	}
-	if errors.Is(err, protocol.CodeMalformedPayload) && validateGroup(topic, group) == nil {
-		err = ErrBrokerTooOld
 	}
 	if err != nil {
 		return nil, fmt.Errorf("settings of group %q of topic %q: %w", group, topic, err)

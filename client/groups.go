@@ -65,8 +65,8 @@ type ResetReport struct {
 	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it
 	// was waiting for and will not get.
 	KeptDelayed, DroppedDelayed uint64
-	// Uncounted reports that more delayed messages may be dropped than DroppedDelayed says. Either the backlog was too
-	// long to search, or the broker is too old to keep or count delayed messages.
+	// Uncounted reports that more delayed messages may be dropped than DroppedDelayed says. The backlog was too long to
+	// search.
 	Uncounted bool
 }
 
@@ -114,7 +114,7 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	if opts.DryRun {
 		m.Reset.Options |= protocol.ResetDryRun
 	}
-	plain, counts := m, target != Earliest() // a reset to the start skips no delayed message
+	counts := target != Earliest() // a reset to the start skips no delayed message
 	if counts {
 		m.Reset.Options |= protocol.ResetCountDelayed
 	}
@@ -122,9 +122,6 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 		m.Reset.Options |= protocol.ResetDropDelayed
 	}
 	result, err := c.link.Call(ctx, m.AppendFrame(nil))
-	if counts && errors.Is(err, protocol.CodeMalformedPayload) { // an older broker
-		result, err = c.link.Call(ctx, plain.AppendFrame(nil))
-	}
 	var r protocol.ResetResult
 	if err == nil {
 		err = r.Decode(result)
@@ -134,7 +131,6 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	}
 	moves := make([]ResetReport, len(r.Positions))
 	for i, p := range r.Positions {
-		p.Uncounted = p.Uncounted || (counts && !r.Counted && p.To > p.From)
 		moves[i] = ResetReport(p)
 	}
 	return moves, nil
@@ -261,10 +257,6 @@ func (c *Client) setPaused(ctx context.Context, what, topic, group string, pause
 	_, err := c.declareGroup(ctx, what, topic, group, &protocol.Declare{
 		Flags: mergeSettingsFlags, Settings: fmt.Appendf(nil, `{"paused":%t}`, paused),
 	})
-	// The first release does not know MERGE.
-	if errors.Is(err, protocol.CodeMalformedPayload) && validateGroup(topic, group) == nil {
-		return fmt.Errorf("%s group %q of topic %q: %w: upgrade the broker", what, group, topic, ErrBrokerTooOld)
-	}
 	return err
 }
 

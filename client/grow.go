@@ -8,7 +8,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -71,9 +70,6 @@ func init() {
 // the original to the current one, so a binary search finds it. Most topics have never grown, so the search begins just
 // below the current count.
 func originalPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
-	if features, err := c.Features(ctx); err != nil || !features.Has(protocol.FeatureGrowth) {
-		return current, err
-	}
 	refused, accepted := uint16(0), current
 	for count := current - 1; refused+1 < accepted; count = refused + (accepted-refused)/2 {
 		lookup := &protocol.Declare{Topic: []byte(topic), Partitions: count, Flags: protocol.DeclareFlagLookup}
@@ -114,9 +110,9 @@ func (n *partitionCountTracker) raise(count uint16) {
 
 // bindTopic calls Client.bindTopic with the latest known partition count, and records the count that the broker
 // reports.
-func (n *partitionCountTracker) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
+func (n *partitionCountTracker) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding) error {
 	t = n.applyTo(t)
-	err := c.bindTopic(l, &t, b, first)
+	err := c.bindTopic(l, &t, b)
 	if err == nil {
 		n.raise(t.Partitions)
 	}
@@ -125,8 +121,8 @@ func (n *partitionCountTracker) bindTopic(c *Client, l *link.Conn, t Topic, b *t
 
 // pollRequestIfDue must be called once per tick of a connection. It returns a PARTITIONS request if one is due, and
 // otherwise nil.
-func (n *partitionCountTracker) pollRequestIfDue(l *link.Conn, topic uint16, b *topicBinding) []byte {
-	if n.tickCount.Add(1)%partitionPollTicks != 0 || !l.BrokerInfo.Features.Has(protocol.FeatureGrowth) {
+func (n *partitionCountTracker) pollRequestIfDue(topic uint16, b *topicBinding) []byte {
+	if n.tickCount.Add(1)%partitionPollTicks != 0 {
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
@@ -152,12 +148,6 @@ func (n *partitionCountTracker) tryHandlePollResponse(op protocol.Op, payload []
 	}
 	n.raise(result.Partitions)
 	return true
-}
-
-// supportsGrowth reports whether topics at l's node may have more partitions than they were created with.
-func supportsGrowth(l *link.Conn) bool {
-	return l.BrokerInfo.Features.Has(protocol.FeatureGrowth) &&
-		feature.Level(l.BrokerInfo.FeatureLevel) >= feature.AddedPartitions.Level
 }
 
 // addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares

@@ -21,8 +21,6 @@ func onDeclare(b *fakeBroker, flag uint16, reply []byte) {
 	})
 }
 
-var unknownFlag = protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpDeclare, "flags sets undefined bits")
-
 func described(settings string) []byte {
 	return (&protocol.DescribeResult{Settings: []byte(settings)}).AppendOK(nil)
 }
@@ -87,8 +85,8 @@ func (k *busyConsumer) wantConfirmed(result protocol.ControlResult, acks int, st
 	k.t.Helper()
 	eventually(k.t, k.b, "the REVOKE is confirmed", func() bool { return len(k.b.control) == 3 })
 	k.b.inspect(func() {
-		if b := k.b; b.control[2].Result != result || len(b.acks) != acks || len(b.nacks) != 0 || len(b.subs) != 1 {
-			k.t.Errorf("confirmed %+v after %d ACKs, %d NACKs and %d SUBs", b.control[2], len(b.acks), len(b.nacks), len(b.subs))
+		if b := k.b; b.control[2].Result != result || len(b.acked) != acks || len(b.nacks) != 0 || len(b.subs) != 1 {
+			k.t.Errorf("confirmed %+v after %d ACKs, %d NACKs and %d SUBs", b.control[2], len(b.acked), len(b.nacks), len(b.subs))
 		}
 	})
 	if got := k.Stats(); got != stats || strings.Count(k.log.String(), "handover timed out") != int(stats.HandoverTimeouts) {
@@ -100,17 +98,13 @@ var oneTimeout = ConsumerStats{HandoverTimeouts: 1, HandlersCancelled: 1}
 
 func TestHandover_CancelsAfterFourTicksByDefault(t *testing.T) {
 	t.Parallel()
-	for name, describe := range map[string][]byte{"not set": described(`{}`), "old broker": unknownFlag} {
-		t.Run(name, func(t *testing.T) {
-			k := newBusyConsumer(t, describe)
-			k.revoke()
-			k.ticks(3)
-			k.wantCause(nil)
-			k.ticks(1)
-			k.wantCause(ErrPartitionRevoked)
-			k.wantConfirmed(protocol.ControlError, 0, oneTimeout)
-		})
-	}
+	k := newBusyConsumer(t, described(`{}`))
+	k.revoke()
+	k.ticks(3)
+	k.wantCause(nil)
+	k.ticks(1)
+	k.wantCause(ErrPartitionRevoked)
+	k.wantConfirmed(protocol.ControlError, 0, oneTimeout)
 }
 
 func TestHandover_WaitsForTheGroupsSetting(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -32,10 +31,6 @@ func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, err
 	}
 	request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagIncarnation}
 	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag, and never reuses an id
-		_, err = c.lookUpLocal(ctx, name)
-		return 0, err
-	}
 	var result protocol.IncarnationResult
 	if err == nil {
 		err = result.Decode(payload)
@@ -61,15 +56,9 @@ func (b *topicBinding) incarnation() uint64 {
 	return b.knownIncarnation
 }
 
-// bindTopic calls checkTopic, and then records the topic's incarnation in b or checks that it is unchanged. The
-// argument first says that this is the session's first connection; nothing is checked then unless the broker reuses
-// topic ids.
-func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) error {
-	reusesIDs := feature.Level(l.BrokerInfo.FeatureLevel) >= feature.IDReuse.Level
-	if first && !reusesIDs {
-		return nil
-	}
-	if err := c.checkTopic(l, t); err != nil || !reusesIDs {
+// bindTopic calls checkTopic, and then records the topic's incarnation in b or checks that it is unchanged.
+func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding) error {
+	if err := c.checkTopic(l, t); err != nil {
 		return err
 	}
 	result, err := c.lookUpOnConn(l, t, protocol.DeclareFlagIncarnation)
@@ -119,7 +108,7 @@ func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 		return fmt.Errorf("topic %q has id %d and %d partitions at %s, expected id %d and %d partitions",
 			t.Name, r.TopicID, r.Partitions, l.Addr, t.ID, t.Partitions)
 	}
-	if r.TopicID == t.ID && supportsGrowth(l) {
+	if r.TopicID == t.ID {
 		t.Partitions = max(t.Partitions, r.Partitions)
 	}
 	if r.TopicID != t.ID || r.Partitions != t.Partitions {

@@ -3,21 +3,11 @@ package client
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"math"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// errJobListsUnsupported is returned without sending a request to a broker that lacks protocol.FeatureJobLists.
-var errJobListsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: "it cannot list delayed messages: upgrade every node"})
-
-func supportsJobLists(conn *link.Conn) bool {
-	return conn.BrokerInfo.Features.Has(protocol.FeatureJobLists)
-}
 
 func init() {
 	clienthook.ListDelayed = func(
@@ -49,9 +39,6 @@ func listJobs(
 		partitions = t.topic.Partitions
 		return t.withPartition(ctx, partition, func(s *cachedPlacement, local uint16) error {
 			payload, err := s.client.link.CallPooled(ctx, link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
-				if !supportsJobLists(conn) {
-					return nil, errJobListsUnsupported
-				}
 				return frame(s, local), s.verifyTopicOnConn(conn)
 			}})
 			if err != nil {
@@ -83,11 +70,8 @@ func markCancelled(l *readConn, partition uint16, messages []StoredMessage) (err
 	return nil
 }
 
-// listCancelled lists a partition's cancelled messages from a sequence on. An older node cannot tell, and lists none.
+// listCancelled lists a partition's cancelled messages from a sequence on.
 func (l *readConn) listCancelled(partition uint16, from uint64) (result protocol.CancelledResult, err error) {
-	if !supportsJobLists(l.Conn) {
-		return protocol.CancelledResult{Next: math.MaxUint64}, nil
-	}
 	request := protocol.Cancelled{
 		TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, From: from,
 	}

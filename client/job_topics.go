@@ -13,21 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errJobsUnsupported is returned without sending a request to a broker that lacks protocol.FeatureJobs.
-var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: `it cannot deduplicate by id, cancel or list running jobs: upgrade every node, ` +
-		`then run "mortarmq cluster finalize"`})
-
-// requestRequiringFeatureJobs returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
-func requestRequiringFeatureJobs(frame []byte) link.Request {
-	return link.Request{BuildFrame: func(conn *link.Conn) ([]byte, error) {
-		if !conn.BrokerInfo.Features.Has(protocol.FeatureJobs) {
-			return nil, errJobsUnsupported
-		}
-		return frame, nil
-	}}
-}
-
 // topicLookupCache caches the topic lookups of PublishOnce and Cancel. An entry expires after partitionPollTicks, so
 // these calls start to use added partitions as quickly as a Producer does.
 type topicLookupCache struct {
@@ -254,8 +239,7 @@ func (s *cachedPlacement) verifyTopicOnConn(conn *link.Conn) error {
 	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
 	}
-	topic, binding := s.topic, topicBinding{hasIncarnation: s.incarnation != protocol.UnknownIncarnation,
-		knownIncarnation: s.incarnation}
+	topic, binding := s.topic, topicBinding{hasIncarnation: true, knownIncarnation: s.incarnation}
 	if err := bindTopicAtLeader(s.client, conn, &topic, &binding); err != nil {
 		return err
 	}
@@ -263,7 +247,7 @@ func (s *cachedPlacement) verifyTopicOnConn(conn *link.Conn) error {
 	return nil
 }
 
-// bindTopicAtLeader checks that conn reaches a leader that has protocol.FeatureJobs, and then calls Client.bindTopic.
+// bindTopicAtLeader checks that conn reaches a leader, and then calls Client.bindTopic.
 func bindTopicAtLeader(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
 	stopWatching := c.link.ScanWhileOverdue(conn)
 	err := conn.CheckLeader()
@@ -271,8 +255,5 @@ func bindTopicAtLeader(c *Client, conn *link.Conn, t *Topic, b *topicBinding) er
 	if err != nil {
 		return err
 	}
-	if !conn.BrokerInfo.Features.Has(protocol.FeatureJobs) {
-		return errJobsUnsupported
-	}
-	return c.bindTopic(conn, t, b, false)
+	return c.bindTopic(conn, t, b)
 }

@@ -136,8 +136,8 @@ func TestParallelKeys_RevokeWaitsForEveryHandler(t *testing.T) {
 		t.Error(err)
 	}
 	b.inspect(func() {
-		if len(b.acks) != 3 || len(begun) != 0 {
-			t.Errorf("%d messages were acknowledged and %d begun after the REVOKE, want 3 and 0", len(b.acks), len(begun))
+		if len(b.acked) != 3 || len(begun) != 0 {
+			t.Errorf("%d messages were acknowledged and %d begun after the REVOKE, want 3 and 0", len(b.acked), len(begun))
 		}
 	})
 }

@@ -105,8 +105,8 @@ func TestConsumer_StaysAMemberWhileCloseWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.inspect(func() {
-			if len(b.acks) != 1 || b.beats[len(b.beats)-1].State != protocol.MemberLeave {
-				t.Errorf("ACKs %+v, heartbeats %+v", b.acks, b.beats)
+			if len(b.acked) != 1 || b.beats[len(b.beats)-1].State != protocol.MemberLeave {
+				t.Errorf("ACKs %+v, heartbeats %+v", b.acked, b.beats)
 			}
 		})
 	})
@@ -174,14 +174,18 @@ func TestConsumer_AHandlersContextEndsWhenNobodyWaitsForIt(t *testing.T) {
 // A message that was acknowledged in vain comes again: whoever closes the consumer has to know.
 func TestConsumer_CloseReportsUncommittedAcks(t *testing.T) {
 	down := func(_ *fakeConn, _ protocol.Op, _ []byte) ([]byte, bool, bool) { return nil, true, true }
-	onAck := func(reply []byte) func(*fakeConn, protocol.Op, []byte) ([]byte, bool, bool) {
+	onAck := func(refusal protocol.ErrorCode) func(*fakeConn, protocol.Op, []byte) ([]byte, bool, bool) {
 		return func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-			return reply, op == protocol.OpAck && !isProgress(payload), false
+			var reply []byte
+			if refusal != 0 {
+				reply = protocol.AppendErr(nil, refusal, op, "no quorum")
+			}
+			return reply, acknowledges(op, payload), false
 		}
 	}
 	gone := false
 	downFromAck := func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		gone = gone || (op == protocol.OpAck && !isProgress(payload))
+		gone = gone || acknowledges(op, payload)
 		return nil, gone, gone
 	}
 	for name, c := range map[string]struct {
@@ -189,8 +193,8 @@ func TestConsumer_CloseReportsUncommittedAcks(t *testing.T) {
 		lostDown bool // the connection is lost before the ACK
 		want     error
 	}{
-		"refused":                   {hook: onAck(protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, protocol.OpAck, "no quorum")), want: ErrReadOnly},
-		"not answered":              {hook: onAck(nil), want: context.DeadlineExceeded},
+		"refused":                   {hook: onAck(ErrReadOnly), want: ErrReadOnly},
+		"not answered":              {hook: onAck(0), want: context.DeadlineExceeded},
 		"lost with the connection":  {hook: downFromAck, want: ErrConnectionLost},
 		"too late for a connection": {hook: down, lostDown: true, want: ErrConnectionLost},
 	} {
@@ -243,7 +247,7 @@ func TestConsumer_CloseTellsOfAcksThatWereLostBeforeItReconnected(t *testing.T) 
 				b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 					var d protocol.Declare
 					switch {
-					case op == protocol.OpAck && !isProgress(payload) && !lost:
+					case acknowledges(op, payload) && !lost:
 						lost = true
 						if c.again {
 							topic.partitions[0].next["billing"] = 1

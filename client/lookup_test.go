@@ -14,7 +14,7 @@ import (
 func TestDial_ASlowLookupDoesNotUseUpTheTimeout(t *testing.T) {
 	const timeout = time.Second
 	dnstest.Use(t, timeout+timeout/4)
-	addr := strings.Replace(newBatchBroker(t).addr(), "127.0.0.1", dnstest.Name, 1)
+	addr := strings.Replace(newFakeBroker(t).addr(), "127.0.0.1", dnstest.Name, 1)
 	for name, dialer := range map[string]Option{"default": WithDialer(nil), "own": WithDialer(new(net.Dialer).DialContext)} {
 		c, err := Dial(testContext(t), addr, WithDialTimeout(timeout), dialer)
 		if err != nil {

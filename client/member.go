@@ -56,7 +56,6 @@ type member struct {
 	sessionEnded          bool       // the session has ended
 	connectedTicks        uint64     // the member's clock; a tick is one second
 	lastUndeliverableText string     // the broker's last report of messages that it cannot deliver
-	fetchingAckFloors     bool       // fetchAckFloors is running
 	partitionsByID        map[uint16]*assignedPartition
 	active                activePartitions
 	lastUsedPartition     *assignedPartition // the latest result of ensurePartition
@@ -88,7 +87,7 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *m
 		client: c, log: log, opts: *opts, topic: t, consumerGroup: group, slots: slots,
 		joined: make(chan struct{}), partitionsByID: map[uint16]*assignedPartition{},
 		handovers:  handoverTracker{log: log},
-		leaseTerms: leaseTerms{log: log, maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
+		leaseTerms: leaseTerms{maxProcessingTicks: uint64(opts.MaxProcessing / time.Second)},
 		dispatcher: dispatcher{inbox: inbox, lanesPerPartition: opts.laneCount(), keyHashSeed: maphash.MakeSeed()},
 		callbacks: callbackQueue{
 			acceptsCallbacks: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{}),

@@ -35,15 +35,12 @@ func (mb *member) finishLocked(a ackRequest) error {
 		}
 		return ErrDeliveryEnded
 	}
-	if a.reason == protocol.NackReject {
-		m.assignedPartition.pendingRejectCount++
-	}
 	if a.op == protocol.OpAck && a.waiter == nil {
 		mb.ackWithoutWaiting(m)
 	} else {
 		mb.sendAck(a)
 	}
-	mb.endDelivery(m, a.preventsRedelivery() || mb.opts.Broadcast)
+	mb.endDelivery(m)
 	mb.tryConfirmRevoke(m.assignedPartition)
 	return nil
 }
@@ -60,14 +57,13 @@ func (mb *member) sendAck(a ackRequest) {
 	if a.isRenewal() {
 		mb.renewals.inflightCount++
 	}
-	a.leaseAgeTicks = mb.connectedTicks - a.msg.renewedTick
 	mb.acks.send(a)
 }
 
 // releaseMessage gives m back to the consumer group without using up an attempt.
 func (mb *member) releaseMessage(m *Message) {
 	mb.sendAck(ackRequest{msg: m, op: protocol.OpNack, isRelease: true})
-	mb.endDelivery(m, false)
+	mb.endDelivery(m)
 	mb.gateway.startReleasing()
 }
 
@@ -99,20 +95,18 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 // delivery of any one of them.
 var errUnknownDeliveryInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
-// canBufferAck reports whether the ACK of m may be buffered and sent in an ACK_RANGES frame. A message whose lease was
-// last renewed more than a tick ago gets its own ACK instead. Its lease may have expired, which
-// leaseTerms.shortenAfterExpiry needs to know, and the response to ACK_RANGES does not say which lease has expired.
-func (mb *member) canBufferAck(m *Message) bool {
-	return mb.acks.supportsRanges && mb.connectedTicks-m.renewedTick <= 1 && !mb.resumption.awaitsConnection()
+// canBufferAcks reports whether ACKs may be buffered and sent in an ACK_RANGES frame.
+func (mb *member) canBufferAcks() bool {
+	return !mb.acks.isLeaderless && !mb.resumption.awaitsConnection() && !mb.sub.leaveSent
 }
 
 // ackWithoutWaiting acknowledges m for a caller that does not wait for the response.
 func (mb *member) ackWithoutWaiting(m *Message) {
-	if !mb.canBufferAck(m) || mb.sub.leaveSent {
+	if !mb.canBufferAcks() {
 		mb.sendAck(ackRequest{msg: m, op: protocol.OpAck})
 		return
 	}
-	mb.acks.bufferAck(m, m.count(), mb.connectedTicks-m.renewedTick, mb.credit.hasWideWindow())
+	mb.acks.bufferAck(m, m.count(), mb.credit.hasWideWindow())
 	// Send the ACK promptly at paceSingleMessage, and also if m is the partition's only unfinished message, because an
 	// ordered group may be waiting for it. Otherwise the ACK is sent when its credit is returned.
 	if mb.credit.choosePace(m.assignedPartition, m.count()) == paceSingleMessage ||

@@ -37,12 +37,7 @@ type assignedPartition struct {
 	handover      handover
 	handlerScopes []handlerScope
 
-	bufferedAcks          []ackRequest // see ackStream
-	cumulativeAckBlockers ackBlockerSet
-	// leaseAgeAtRefusal maps a sequence to the age of its lease, in ticks, when the broker refused its ACK; see
-	// onDeliveryExpired.
-	leaseAgeAtRefusal  map[uint64]uint64
-	pendingRejectCount int // REJECT NACKs without a final response
+	bufferedAcks []ackRequest // see ackStream
 
 	testObserver testEventObserver // set only by package mortartest; member is then nil
 }
@@ -65,8 +60,6 @@ func (mb *member) onNotice(n *protocol.Notice) {
 			mb.endAllDeliveries(part)
 			part.owned, part.ownershipEpoch = true, n.OwnershipEpoch
 			part.setPendingRevoke(nil)
-			// ACKs of the new epoch do not affect deliveries of an older one
-			part.cumulativeAckBlockers = ackBlockerSet{}
 			mb.callbacks.queueAssign(part)
 		}
 		if !part.onAssignQueued && part.pendingRevoke == nil {
@@ -84,7 +77,7 @@ func (mb *member) onNotice(n *protocol.Notice) {
 	mb.active.add(part)
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.Len() > 0; { // no handler has started on the queued messages
-			mb.endDelivery(queue.Take(), false)
+			mb.endDelivery(queue.Take())
 		}
 	}
 	mb.beginHandover(part)
@@ -162,7 +155,6 @@ func (mb *member) onTick() (waits bool) {
 	}
 	mb.active.removeIdle()
 	mb.gateway.onTick()
-	mb.maybeFetchAckFloors()
 	mb.leaveIfHandlerHung()
 	return mb.sub.pendingHeartbeatCount > 0 || mb.acks.inflight.Len() > 0
 }

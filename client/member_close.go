@@ -119,7 +119,7 @@ func (mb *member) nackIfActive(m *Message) {
 		single.ended.Store(true)
 		mb.sendAck(ackRequest{msg: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
 	}
-	mb.endDelivery(m, false)
+	mb.endDelivery(m)
 }
 
 // awaitAcks waits for the responses to the last ACKs.

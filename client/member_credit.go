@@ -114,31 +114,19 @@ func (a *creditAccount) startDemandSizedWindow(count, bytes int) {
 
 // fitWindowToSlots makes the window in a shared group match the free slots, and reports whether credit is to be
 // returned.
-//
-// A broker without protocol.FeatureLeases cannot resize a window. Such a broker gets the whole window at first. No
-// credit is returned to it while no slot is free, and its window is set to 0 when the application stops taking
-// messages.
 func (a *creditAccount) fitWindowToSlots() bool {
 	if a.resumption.pendingResumeCount > 0 {
 		return false
 	}
-	count, stopped := a.slotAccount.creditWindow()
-	count = max(count-len(a.resumption.carriedOver), 0)
+	count := max(a.slotAccount.creditWindow()-len(a.resumption.carriedOver), 0)
 	switch {
 	case !a.windowOpen && count > 0:
 		a.windowOpen, a.windowCount = true, count
-		if !a.sub.supportsLeases {
-			a.windowCount, a.toleratedExcessBytes = a.opts.SharedCreditCount, a.windowBytes
-		}
 		a.resetToFullWindow()
 		a.sendWindow()
 	case !a.windowOpen:
-	case a.sub.supportsLeases && (count != a.windowCount || a.mustResendResize):
+	case count != a.windowCount || a.mustResendResize:
 		a.resizeWindow(count)
-	case !a.sub.supportsLeases && stopped:
-		a.windowOpen, a.windowCount = false, 0
-		a.resetToFullWindow()
-		a.sendWindow()
 	}
 	return count > 0
 }
@@ -179,7 +167,7 @@ func (a *creditAccount) spend(count, bytes int) error {
 	a.remainingCount -= count
 	a.remainingBytes -= bytes
 	overdraft := 0
-	if a.sub.acks.supportsRanges && !a.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
+	if !a.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
 		overdraft = protocol.MaxBatchCount
 	}
 	if a.remainingCount < -a.toleratedExcessCount-overdraft ||
@@ -220,10 +208,10 @@ func (a *creditAccount) onIdle() {
 }
 
 // returnCreditSoon makes the connection's writer call returnOwedCredit once it is free. Sending a CREDIT right now
-// would also send the buffered ACKs, although more could still be merged with them. If the broker does not support
-// ACK_RANGES, the credit is returned at once.
+// would also send the buffered ACKs, although more could still be merged with them. In the leaderless mode, the
+// credit is returned at once.
 func (a *creditAccount) returnCreditSoon() {
-	a.creditReturnDue = a.sub.acks.supportsRanges
+	a.creditReturnDue = !a.sub.acks.isLeaderless
 	if a.creditReturnDue {
 		a.sub.outbox.RequestFill()
 	} else {
@@ -273,17 +261,13 @@ func (a *creditAccount) returnOwedCredit() {
 
 // widenWindow raises the window to runBatchCreditCount messages, for RunBatch.
 func (a *creditAccount) widenWindow() {
-	switch {
-	case a.windowCount == runBatchCreditCount:
-	case a.sub.supportsLeases:
+	if a.windowCount != runBatchCreditCount {
 		a.resizeWindow(runBatchCreditCount)
-	default:
-		a.replaceWindow(runBatchCreditCount, a.windowBytes)
 	}
 }
 
 // resizeWindow changes the window's message count. Messages that are delivered but not yet credited still count against
-// the new window. The broker must have protocol.FeatureLeases.
+// the new window.
 func (a *creditAccount) resizeWindow(count int) {
 	a.remainingCount, a.windowCount, a.mustResendResize = a.remainingCount+count-a.windowCount, count, false
 	a.send(&protocol.Credit{Mode: protocol.CreditResize, Count: uint16(count)})

@@ -69,10 +69,6 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 	}
 	if d.attempt > 1 {
 		mb.endOlderDelivery(part, m.Sequence)
-		if held, ok := part.leaseAgeAtRefusal[m.Sequence]; ok {
-			delete(part.leaseAgeAtRefusal, m.Sequence)
-			mb.leaseTerms.shortenAfterExpiry(held)
-		}
 	}
 	if mb.gateway != nil {
 		mb.enqueue(part, d, mb.gateway.newMessage(m), m.Size)
@@ -121,17 +117,13 @@ func (mb *member) enqueue(part *assignedPartition, d *delivery, msg *Message, co
 	}
 	l := mb.dispatcher.laneFor(part, msg)
 	l.queue.Push(msg)
-	if mb.opts.CumulativeAcks {
-		part.cumulativeAckBlockers.onDelivered(msg.Sequence, msg.lastSequence())
-	}
 	mb.dispatcher.offerLaneIfReady(l)
 }
 
 // endOlderDelivery ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) endOlderDelivery(part *assignedPartition, sequence uint64) {
 	if m := part.unfinishedIndex.find(part.unfinishedHead, sequence); m != nil {
-		mb.expireSequence(m, sequence, false)
-		mb.leaseTerms.shortenAfterExpiry(mb.connectedTicks - m.renewedTick)
+		mb.expireSequence(m, sequence)
 	}
 }
 
@@ -156,32 +148,26 @@ func (mb *member) ensurePartition(id uint16) *assignedPartition {
 // endAllDeliveries ends every delivery of a partition.
 func (mb *member) endAllDeliveries(part *assignedPartition) {
 	for part.unfinishedHead != nil {
-		mb.endDelivery(part.unfinishedHead, false)
+		mb.endDelivery(part.unfinishedHead)
 	}
 	part.dropEndedFromLanes()
 }
 
-// endDelivery ends the delivery of m and returns its credit. The argument done says that the message will not be
-// redelivered. It is idempotent.
-func (mb *member) endDelivery(m *Message, done bool) {
+// endDelivery ends the delivery of m and returns its credit. It is idempotent.
+func (mb *member) endDelivery(m *Message) {
 	if m.ended.Load() {
 		return
 	}
 	carried := mb.resumption.isCarriedOver(m)
-	mb.endDeliveryWithoutCredit(m, done)
+	mb.endDeliveryWithoutCredit(m)
 	if mb.sub.connected && !carried {
 		mb.credit.addOwed(m.count(), int(m.creditBytes), mb.credit.choosePace(m.assignedPartition, m.count()))
 	}
 }
 
 // endDeliveryWithoutCredit ends the delivery of an active message. The caller returns its credit.
-func (mb *member) endDeliveryWithoutCredit(m *Message, done bool) {
+func (mb *member) endDeliveryWithoutCredit(m *Message) {
 	m.ended.Store(true)
-	if mb.opts.CumulativeAcks && (!done || m.assignedPartition.cumulativeAckBlockers.nonEmpty()) {
-		for i := range m.count() {
-			m.assignedPartition.cumulativeAckBlockers.onDeliveryEnded(m.Sequence+uint64(i), done)
-		}
-	}
 	m.assignedPartition.removeUnfinished(m)
 	if mb.slotAccount != nil {
 		mb.slotAccount.onDeliveryEnded(m)

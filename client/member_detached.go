@@ -110,7 +110,7 @@ func (d *leaderlessMode) enter(at *readConn) error {
 		return errLeftGroup
 	}
 	m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
-	m.Flags |= protocol.SubFlagBatches | protocol.SubFlagFollower
+	m.Flags |= protocol.SubFlagFollower
 	payload, err := at.RoundTrip(protocol.OpSub, m.AppendFrame(nil))
 	var result protocol.UnsettledResult
 	if err == nil {
@@ -131,7 +131,7 @@ func (d *leaderlessMode) enter(at *readConn) error {
 	}
 	unowned := func(r protocol.UnsettledRange) bool { return !mb.ensurePartition(r.Partition).owned }
 	d.backlog = leaderless.New(slices.DeleteFunc(result.Ranges, unowned))
-	mb.acks.supportsRanges, mb.sub.leaveSent = false, false
+	mb.acks.isLeaderless, mb.sub.leaveSent = true, false
 	return nil
 }
 

@@ -105,7 +105,7 @@ func (h *gatewayState) onDeliveryEnded(m *Message) {
 // controlsCreditWindow reports whether creditWindow determines the size of the credit window. In a shared group the
 // member's slotAccount determines it instead.
 func (h *gatewayState) controlsCreditWindow() bool {
-	return h != nil && h.credit.slotAccount == nil && h.sub.supportsLeases
+	return h != nil && h.credit.slotAccount == nil
 }
 
 // creditWindow returns the size of the credit window: the messages that the application holds, plus those that it is

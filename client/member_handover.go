@@ -102,7 +102,7 @@ func (mb *member) beginHandover(part *assignedPartition) {
 }
 
 // fetchHandoverLimit reads the group's handover_ms and applies it to the handovers in progress. If that fails they keep
-// the default timing, which meets the deadline of every broker.
+// the default timing, which meets the broker's deadline.
 func (mb *member) fetchHandoverLimit() {
 	limit, err := mb.client.queryHandoverLimit(mb.handlersCtx, mb.topic.Name, mb.consumerGroup)
 	mb.mu.Lock()
@@ -122,14 +122,9 @@ func (mb *member) fetchHandoverLimit() {
 	}
 }
 
-// queryHandoverLimit returns a group's handover_ms, or 0 if it is not set. It uses the control connection, because a
-// broker that predates the setting closes the connection on this request. On the member's own connection, that would
-// fail every message in flight.
+// queryHandoverLimit returns a group's handover_ms, or 0 if it is not set.
 func (c *Client) queryHandoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
 	described, err := c.localGroupSettings(ctx, topic, group)
-	if errors.Is(err, protocol.CodeMalformedPayload) {
-		return 0, nil
-	}
 	if err != nil {
 		return 0, err
 	}

@@ -137,7 +137,7 @@ func (mb *member) releaseLane(l *messageLane, rest []*Message) {
 		switch {
 		case !m.Active():
 		case l.part.pendingRevoke != nil:
-			mb.endDelivery(m, false)
+			mb.endDelivery(m)
 		default:
 			l.queue.PushFront(m)
 		}

@@ -2,10 +2,7 @@ package client
 
 import (
 	"cmp"
-	"log/slog"
 	"time"
-
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // defaultLease is the broker's default, which is assumed until the group's lease is known.
@@ -13,8 +10,6 @@ const defaultLease = 30 * time.Second
 
 // leaseTerms holds what a member knows about the length of its group's lease, and when to renew it.
 type leaseTerms struct {
-	log                *slog.Logger
-	brokerReportsLease bool   // the broker reports the lease
 	maxProcessingTicks uint64 // ConsumerOptions.MaxProcessing
 	// lengthTicks is the length of the lease, at least 3. renewAfterTicks is the age at which a lease is renewed, at
 	// least 1.
@@ -36,23 +31,6 @@ func (t *leaseTerms) setLength(lease time.Duration) {
 // exceedsMaxProcessing reports whether the application has had m for ConsumerOptions.MaxProcessing.
 func (t *leaseTerms) exceedsMaxProcessing(m *Message, tick uint64) bool {
 	return tick-m.startedTick >= t.maxProcessingTicks
-}
-
-// shortenAfterExpiry lowers the assumed length of the lease after one has expired early. The argument held is the age
-// of that lease in ticks. Without the change, every message that takes as long would expire too. It does nothing if the
-// broker reports the length.
-func (t *leaseTerms) shortenAfterExpiry(held uint64) {
-	shorter := max(held, uint64(minLease/time.Second))
-	if t.brokerReportsLease || shorter >= t.lengthTicks {
-		return
-	}
-	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
-	if held < shorter {
-		text = "the group's lease is too short to be renewed in time, " +
-			"so messages may be redelivered during processing; set it to 3 s or more"
-	}
-	t.log.Warn(text, "expected", time.Duration(t.lengthTicks)*time.Second, "now", time.Duration(shorter)*time.Second)
-	t.lengthTicks, t.renewAfterTicks = shorter, min(t.renewAfterTicks, shorter/3)
 }
 
 // onLease applies a LEASE. Unfinished messages have deadlines from the previous lease, so they are renewed at once.
@@ -87,11 +65,7 @@ func (mb *member) renewAllLeases() {
 }
 
 // onDeliveryExpired handles a request that the broker refused because it had already ended the delivery. Either the
-// lease expired or the group was reset. Only an expiry is a reason to shorten the assumed lease.
-//
-// Expiry is assumed at once if the request was a renewal and at least a third of the lease had passed. It is also
-// assumed in a broadcast group, which never redelivers. Otherwise onDeliveryExpired only records the lease's age, and
-// deliver shortens the lease if the message comes back as a retry.
+// lease expired or the group was reset.
 func (mb *member) onDeliveryExpired(a *ackRequest) {
 	m, part, sequence := a.msg, a.msg.assignedPartition, a.sequence()
 	// m stood for several messages, and this one may have been split off since the renewal was sent. Look it up.
@@ -99,24 +73,9 @@ func (mb *member) onDeliveryExpired(a *ackRequest) {
 		m = part.unfinishedIndex.find(part.unfinishedHead, sequence)
 	}
 	if m != nil && m.leasedWith(a.msg) {
-		mb.expireSequence(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
+		mb.expireSequence(m, sequence)
 	}
-	if (a.flags&protocol.AckFlagProgress != 0 && a.leaseAgeTicks >= mb.leaseTerms.lengthTicks/3) ||
-		(mb.opts.Broadcast && !a.wasRefusedTemporarily) {
-		mb.leaseTerms.shortenAfterExpiry(a.leaseAgeTicks)
-		return
-	}
-	if a.wasRefusedTemporarily { // the earlier attempt may have been committed
-		return
-	}
-	if part.leaseAgeAtRefusal == nil || len(part.leaseAgeAtRefusal) >= maxRecordedLeaseAges {
-		part.leaseAgeAtRefusal = map[uint64]uint64{}
-	}
-	part.leaseAgeAtRefusal[sequence] = a.leaseAgeTicks
 }
-
-// maxRecordedLeaseAges bounds the size of assignedPartition.leaseAgeAtRefusal.
-const maxRecordedLeaseAges = 256
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.
 func (mb *member) renewLeases(part *assignedPartition) {
@@ -133,7 +92,7 @@ func (mb *member) renewLeases(part *assignedPartition) {
 					"partition", m.Partition, "sequence", m.Sequence,
 					"attempt", m.Attempt)
 			}
-			mb.endDelivery(m, mb.opts.Broadcast)
+			mb.endDelivery(m)
 		case idle >= mb.leaseTerms.renewAfterTicks &&
 			(waits || !mb.leaseTerms.exceedsMaxProcessing(m, mb.connectedTicks)):
 			mb.renewLease(m)

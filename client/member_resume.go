@@ -18,9 +18,8 @@ type leaseResumption struct {
 	acks        *ackStream
 	credit      *creditAccount
 	send        func(ackRequest)
-	endDelivery func(m *Message, done bool)
+	endDelivery func(*Message)
 
-	brokerSupportsResume bool // the latest connection has protocol.FeatureResume
 	// carriedOver holds the unfinished messages from earlier connections. They occupy slots, but do not count against
 	// the new connection's credit.
 	carriedOver        map[*Message]struct{}
@@ -36,7 +35,7 @@ type leaseResumption struct {
 // uses no attempt, so a gateway in a cluster keeps them whatever the cause, unless it is closing.
 func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 	switch {
-	case !mb.resumption.brokerSupportsResume || mb.slotAccount == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
+	case mb.slotAccount == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
 		return false
 	case mb.gateway != nil:
 		// Only a cluster has FeatureTransfer. The gateway of a standalone broker ends together with the broker.
@@ -132,7 +131,7 @@ func (r *leaseResumption) abandon() {
 	r.expiryTimer.Stop()
 	for m := range r.carriedOver {
 		m.connectionLost = true
-		r.endDelivery(m, false)
+		r.endDelivery(m)
 	}
 	r.failWaiters()
 	r.expiryTimer, r.parkedAcks = nil, nil
@@ -178,7 +177,7 @@ func (r *leaseResumption) requestLease(m *Message, sequence uint64) {
 // which tells the leader that the member has finished resuming.
 func (r *leaseResumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
-		r.endDelivery(a.msg, false)
+		r.endDelivery(a.msg)
 	}
 	r.pendingResumeCount--
 	if r.pendingResumeCount == 0 {

@@ -43,7 +43,7 @@ func (m *Message) holdsLease(sequence uint64) bool {
 // expireSequence ends the delivery of the message of m that has the given sequence. If m stands for several messages,
 // the others keep their leases. A worker may be reading m, so the sequence is only marked here, and splitStoredBatch
 // ends its delivery later.
-func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
+func (mb *member) expireSequence(m *Message, sequence uint64) {
 	if m.extraMessageCount > 0 && m.Active() {
 		if m.expiredSeqs == nil {
 			m.expiredSeqs = map[uint64]bool{}
@@ -53,7 +53,7 @@ func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
 			return
 		}
 	}
-	mb.endDelivery(m, done)
+	mb.endDelivery(m)
 }
 
 // splitFrontStoredBatch splits m, which stands for several messages and was taken from the front of l. Normally it
@@ -182,7 +182,7 @@ func (mb *member) splitOffFirstMessages(list []*Message, m *Message, n int) []*M
 		m.assignedPartition.removeUnfinished(m)
 	}
 	for sequence := range m.expiredSeqs {
-		mb.endDelivery(singles[sequence-m.Sequence], mb.opts.Broadcast)
+		mb.endDelivery(singles[sequence-m.Sequence])
 	}
 	for i := 0; m.inRenewalQueue && i < len(singles); i++ {
 		mb.renewLease(singles[i])
@@ -195,7 +195,7 @@ func (mb *member) splitOffFirstMessages(list []*Message, m *Message, n int) []*M
 func (mb *member) dropMalformedBatch(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
 	m.storedBatch, m.connectionLost = nil, false
-	mb.endDelivery(m, false)
+	mb.endDelivery(m)
 }
 
 // insertUnfinished inserts messages into the list of unfinished messages, before the element next. If next is nil, it

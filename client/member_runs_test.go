@@ -132,7 +132,7 @@ func TestBacklog_GatheredAcksLeaveWithTheTimerTheLastMessageOrClose(t *testing.T
 	r.requireAcked(t, sequences(1, 10), 2)
 	r.broker.inspect(func() {
 		want := []protocol.AckRun{{Sequence: 3, Count: 8, DeliveryID: 5003}}
-		if got := r.broker.v2.ranges; !slices.Equal(got[len(got)-1].Runs, want) {
+		if got := r.broker.ranges; !slices.Equal(got[len(got)-1].Runs, want) {
 			t.Errorf("ranges: %+v", got)
 		}
 	})

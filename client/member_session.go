@@ -16,7 +16,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if progress, err := mb.leaderlessMode.serve(ctx, l); err != nil {
 		return progress, err
 	}
-	if err := mb.partitionCount.bindTopic(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
+	if err := mb.partitionCount.bindTopic(mb.client, l, mb.topic, &mb.binding); err != nil {
 		return false, err
 	}
 	if err := mb.subscribe(ctx, l); err != nil {
@@ -33,7 +33,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		if mb.onTick() {
 			mb.client.link.ScanIfOverdue(l)
 		}
-		if query := mb.partitionCount.pollRequestIfDue(l, mb.topic.ID, &mb.binding); query != nil {
+		if query := mb.partitionCount.pollRequestIfDue(mb.topic.ID, &mb.binding); query != nil {
 			mb.mu.Lock()
 			mb.sub.send(func(dst []byte) []byte { return append(dst, query...) })
 			mb.mu.Unlock()
@@ -55,37 +55,23 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 // subscribe sends SUB and applies the response.
 func (mb *member) subscribe(ctx context.Context, l *link.Conn) error {
 	settings := mb.opts.GroupSettings
-	batched := l.BrokerInfo.Features.Has(protocol.FeatureDeliver)
-	leases := batched && l.BrokerInfo.Features.Has(protocol.FeatureLeases)
-	resumes := leases && l.BrokerInfo.Features.Has(protocol.FeatureResume)
 	for {
 		m := mb.buildSubRequest(settings)
 		if m == nil {
 			return errLeftGroup
 		}
-		if batched {
-			m.Flags |= protocol.SubFlagBatches
-		}
-		if leases {
-			m.Flags |= protocol.SubFlagLeases
-		}
-		if leases && mb.opts.Proxy {
+		m.Flags |= protocol.SubFlagLeases
+		if mb.opts.Proxy {
 			m.Flags |= protocol.SubFlagProxy
 		}
-		if !resumes {
-			m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
-		}
-		if leases && mb.gateway != nil && m.Flags&protocol.SubFlagShared == 0 {
+		if mb.gateway != nil && m.Flags&protocol.SubFlagShared == 0 {
 			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessageBytes) // see gatewayState.creditWindow
 		}
-		if batched && mb.gateway != nil {
+		if mb.gateway != nil {
 			m.Flags |= protocol.SubFlagPlain // so that the memory for a frame can be estimated from its length
-		} else if batched && l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) &&
+		} else if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) &&
 			mb.client.options.readPreference != ReadLeader {
-			m.Flags |= protocol.SubFlagRefs
-			if l.BrokerInfo.Features.Has(protocol.FeatureNackDetails) {
-				m.Flags |= protocol.SubFlagRefsSkipRedriven
-			}
+			m.Flags |= protocol.SubFlagRefs | protocol.SubFlagRefsSkipRedriven
 		}
 		if _, err := l.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
@@ -117,18 +103,7 @@ func (mb *member) subscribe(ctx context.Context, l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.acks.supportsRanges, mb.acks.supportsNackDetails =
-			batched, l.BrokerInfo.Features.Has(protocol.FeatureNackDetails)
-		mb.acks.supportsLeaseDetach = leases && l.BrokerInfo.Features.Has(protocol.FeatureSettle)
-		if mb.leaseTerms.brokerReportsLease && !leases { // as can happen during a rolling upgrade
-			mb.leaseTerms.setLength(mb.opts.Lease)
-		}
-		mb.leaseTerms.brokerReportsLease = leases
-		mb.resumption.brokerSupportsResume = resumes
-		if !resumes {
-			mb.resumption.abandon()
-		}
-		mb.sub.onJoined(&r, leases)
+		mb.sub.onJoined(&r)
 		mb.credit.reset()
 		if mb.gateway.controlsCreditWindow() {
 			mb.credit.startDemandSizedWindow(int(m.CreditCount), int(m.CreditBytes))
@@ -171,7 +146,7 @@ func (mb *member) buildSubRequest(settings []byte) *protocol.Sub {
 	}
 	m := &protocol.Sub{Group: []byte(mb.consumerGroup), TopicID: mb.topic.ID, Partition: protocol.AnyPartition,
 		StartPolicy: mb.opts.Start, CreditCount: uint16(mb.credit.windowCount),
-		CreditBytes: uint32(mb.credit.windowBytes),
+		CreditBytes: uint32(mb.credit.windowBytes), Flags: protocol.SubFlagBatches,
 	}
 	if mb.placementInfo.startAtOldest && !mb.hasJoined() {
 		m.StartPolicy = protocol.StartEarliest
@@ -192,7 +167,7 @@ func (mb *member) buildSubRequest(settings []byte) *protocol.Sub {
 		m.Flags |= protocol.SubFlagBroadcast
 	}
 	if mb.dispatcher.isSharedGroup {
-		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
+		m.Flags |= protocol.SubFlagShared
 	}
 	switch {
 	case mb.sub.memberID != 0:
@@ -244,13 +219,12 @@ func (mb *member) onConnectionEnded(resumable func() bool) {
 			next := m.next
 			if !mb.resumption.isCarriedOver(m) {
 				m.connectionLost = true
-				mb.endDelivery(m, false)
+				mb.endDelivery(m)
 			}
 			m = next
 		}
 		part.dropEndedFromLanes()
 		part.setPendingRevoke(nil)
-		part.pendingRejectCount, part.leaseAgeAtRefusal = 0, nil
 	}
 	if mb.placementInfo.isOnlyMember {
 		mb.dispatcher.inbox.drainChannel()

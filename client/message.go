@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -61,7 +60,7 @@ func (m *Message) Properties() Properties {
 	return m.properties.decode()
 }
 
-// StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
+// StoredAt returns when the broker stored the message.
 func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 
 // Ack acknowledges the message without waiting for the broker. The ACK is sent shortly afterwards, together with
@@ -120,10 +119,8 @@ func (m *Message) Progress() error {
 // partition is revoked or the connection is lost. It is best to stop working on the message then.
 func (m *Message) Active() bool { return !m.ended.Load() }
 
-var errReleaseUnsupported = fmt.Errorf("%w: it cannot take a message back without using up an attempt", ErrBrokerTooOld)
-
 // Release gives back a message on which no work was started. It is available to the group again at once, without using
-// up an attempt. After ErrBrokerTooOld the consumer still has the message, and Close gives it back in the same way.
+// up an attempt.
 func (m *Message) Release() error {
 	mb := m.assignedPartition.member
 	if mb == nil {
@@ -131,11 +128,8 @@ func (m *Message) Release() error {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	switch {
-	case m.ended.Load() || mb.sub.leaveSent:
+	if m.ended.Load() || mb.sub.leaveSent {
 		return ErrDeliveryEnded
-	case !mb.sub.supportsLeases:
-		return errReleaseUnsupported
 	}
 	mb.releaseMessage(m)
 	mb.tryConfirmRevoke(m.assignedPartition)

@@ -20,7 +20,7 @@ type NackOptions struct {
 	// MaxNackDelay, and needs NackRetryLater. With 0 the group's delay applies.
 	Delay time.Duration
 	// Error says what went wrong. The first KiB of a message's latest error is shown by Trace and stored with its dead
-	// letter. Brokers below feature level 3 discard it.
+	// letter.
 	Error string
 	// Lost is for gateways. It says that the remote worker has disappeared. Together with NackRetryNow, it says that
 	// the worker ran out of time. Another message of the same worker may be the cause, so the broker delivers this
@@ -28,10 +28,7 @@ type NackOptions struct {
 	Lost bool
 }
 
-var errNackDelayUnsupported = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
-
-// NackWith is like Nack, but can also pass a delay or an error text. It returns ErrBrokerTooOld if the broker does not
-// support a delay; the message is then still unfinished.
+// NackWith is like Nack, but can also pass a delay or an error text.
 func (m *Message) NackWith(opts NackOptions) error {
 	return m.assignedPartition.member.nack(m, opts, nil)
 }
@@ -45,7 +42,7 @@ func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 
 // RetryAfter returns an error that a Handler can return to have its message retried after delay, instead of after the
 // group's delay. The error wraps err, which may be nil. A delay above MaxNackDelay is reduced to that, and a delay of 0
-// or less retries at once. A broker that is too old for this uses the group's delay.
+// or less retries at once.
 //
 // Each retry uses an attempt. To stay within a service's rate, set the work queue's max_rate_per_minute instead.
 func RetryAfter(delay time.Duration, err error) error {
@@ -118,17 +115,9 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 	a := ackRequest{msg: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
 	if opts.Delay > 0 || opts.Error != "" || opts.Lost {
 		ms := (opts.Delay + time.Millisecond - 1) / time.Millisecond
-		a.details = &nackDetails{delayMs: uint32(ms), errorText: protocol.CleanNackError(opts.Error)}
+		a.details = &nackDetails{delayMs: uint32(ms), errorText: protocol.CleanNackError(opts.Error), workerLost: opts.Lost}
 	}
-	mb.mu.Lock()
-	defer mb.mu.Unlock()
-	if opts.Delay > 0 && !mb.acks.supportsNackDetails && !m.ended.Load() && !mb.leaderlessMode.isActive() {
-		return errNackDelayUnsupported
-	}
-	if opts.Lost {
-		a.details.workerLost = mb.resumption.brokerSupportsResume
-	}
-	return mb.finishLocked(a)
+	return mb.finishMessage(a)
 }
 
 // nackWithError sends the NACK that a handler's error asks for.
@@ -147,7 +136,5 @@ func (mb *member) nackWithError(m *Message, err error) {
 	default:
 		opts.Reason = protocol.NackRetryNow
 	}
-	if errors.Is(m.NackWith(opts), ErrBrokerTooOld) {
-		_ = m.Nack(opts.Reason) // without a delay it fails only if the delivery has already ended
-	}
+	_ = m.NackWith(opts) // it fails only if the delivery has ended, which the broker knows
 }

@@ -165,9 +165,6 @@ func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
 	}
 	m := protocol.PubOnce{TopicID: uint32(share.topic.ID), Incarnation: share.incarnation, Partition: r.queue.partition}
 	for _, chunk := range r.chunks {
-		if chunk.messages[0].WindowMs&protocol.OnceDropResend != 0 && !supportsJobLists(conn) {
-			return nil, errJobListsUnsupported
-		}
 		m.Messages = append(m.Messages, chunk.messages...)
 	}
 	r.messageCount, r.sentAt = len(m.Messages), time.Now()

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,8 +25,7 @@ type onceBroker struct {
 
 func newOnceBroker(t *testing.T, fault func([]byte) (protocol.ErrorCode, bool)) *onceBroker {
 	t.Helper()
-	b := &onceBroker{fakeBroker: newBatchBroker(t), fault: fault}
-	b.inspect(func() { b.v2.Features |= protocol.FeatureJobs })
+	b := &onceBroker{fakeBroker: newFakeBroker(t), fault: fault}
 	b.addTopic("jobs", 4)
 	b.hook(b.respond)
 	return b
@@ -179,37 +177,6 @@ func TestPublishOnce_SaysWhatIsAllowed(t *testing.T) {
 	for _, m := range []CancelTarget{{}, {ID: strings.Repeat("a", 256)}, {ID: "\xff"}, {ID: "a", Partition: 1}} {
 		if err := m.Validate(); !errors.Is(err, ErrInvalidCancel) {
 			t.Errorf("%+v: %v", m, err)
-		}
-	}
-}
-
-func TestJobs_OlderBrokersAreNamedAsTheCause(t *testing.T) {
-	for _, b := range []*fakeBroker{newFakeBroker(t), newBatchBroker(t)} {
-		b.addTopic("jobs", 1)
-		c, ctx := dialFake(t, b), testContext(t)
-		_, publishErr := c.PublishOnce(ctx, "jobs", jobWithID("a"), forAnHour)
-		_, cancelErr := c.Cancel(ctx, "jobs", CancelTarget{ID: "a"})
-		_, listErr := c.Running(ctx, "jobs", "workers", protocol.Retries{})
-		for _, err := range []error{publishErr, cancelErr, listErr} {
-			if !errors.Is(err, ErrBrokerTooOld) {
-				t.Error(err)
-			}
-		}
-	}
-}
-
-// Such a broker would close the connection on a request that it does not know.
-func TestJobLists_AreNotSentToABrokerThatOnlyHoldsIDs(t *testing.T) {
-	b := newOnceBroker(t, nil)
-	c, ctx := dialFake(t, b.fakeBroker), testContext(t)
-	_, _, delayedErr := clienthook.ListDelayed(ctx, c, "jobs", protocol.Delayed{Limit: 1, Group: []byte("workers")})
-	results, err := clienthook.PublishUnlessResent(ctx, c, "jobs", []Record{jobWithID("a")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, err := range []error{delayedErr, results.([]OnceResult)[0].Err} {
-		if !errors.Is(err, ErrBrokerTooOld) {
-			t.Error(err)
 		}
 	}
 }

@@ -20,6 +20,8 @@ type config struct {
 	link           link.Config
 	readPreference ReadPreference
 	gatewayMemory  MemoryLimit // nil without WithGateway
+	// maxDraftMessages, unless 0, replaces the constant of that name. Tests use it to get a PUB for each message.
+	maxDraftMessages int
 
 	// openFiles reads these files, and sets the token source and the TLS source of link.
 	tokenFile *string
@@ -121,8 +123,8 @@ type ProducerOptions struct {
 	Durability Durability
 	// MaxInFlight is how many messages per partition may be in flight before Send blocks, at most
 	// protocol.ProducerWindow (1,024). The default is 1,024 too, except that a partition may have more messages, up to
-	// 2 MiB, while the broker accepts batches. All partitions together may have 32,768. SendBatch waits until its
-	// partitions are below these limits, and may then queue more than can be sent at once.
+	// 2 MiB. All partitions together may have 32,768. SendBatch waits until its partitions are below these limits, and
+	// may then queue more than can be sent at once.
 	MaxInFlight int
 	// MaxBufferedBytes bounds the memory of publishes in flight; Send blocks beyond it. The default is 64 MiB. A single
 	// larger message or batch is accepted when nothing else is in flight. While SendFunc callbacks are running, the
@@ -140,11 +142,10 @@ type ProducerOptions struct {
 	// Plain publishes without a producer id and sequence. A retry after a lost connection or a refusal may then store a
 	// message twice, or out of order.
 	Plain bool
-	// Compression compresses each batch; one that would not shrink is sent uncompressed. It needs feature level 2:
-	// below that, publishes fail with ErrFeatureNotEnabled.
+	// Compression compresses each batch; one that would not shrink is sent uncompressed.
 	Compression Compression
-	// BatchWindow replaces MaxInFlight while the broker accepts batches. It ranges from MaxInFlight to 32,768. Setting
-	// either option replaces the default window of 2 MiB with a number of messages.
+	// BatchWindow replaces MaxInFlight. It ranges from MaxInFlight to 32,768. Setting either option
+	// replaces the default window of 2 MiB with a number of messages.
 	BatchWindow int
 	// Murmur2 routes keys with KeyHashMurmur2 even if the topic has another hash. It is for a topic that Kafka
 	// producers write, but that was created without that hash. Route overrides it.
@@ -254,8 +255,7 @@ type ConsumerOptions struct {
 	// that take microseconds. After a crash, up to 32 more finished messages are redelivered.
 	CumulativeAcks bool
 	// Lease is rarely needed: the broker reports the group's lease, and the consumer renews after a third of it. If
-	// Lease is set and shorter, it is used instead. An older broker reports no lease; the consumer then relies on
-	// Lease, or renews every second if that is not set.
+	// Lease is set and shorter, it is used instead.
 	Lease time.Duration
 	// MaxProcessing is how long the library renews the lease of a message that a handler has started, or that was taken
 	// from Messages. After that the lease expires and the broker redelivers the message. Messages that are still

@@ -21,7 +21,7 @@ type referredRun struct {
 func refer(t *testing.T, consumer *batchRun, from uint64) *referredRun {
 	r := &referredRun{batchRun: consumer, t: t}
 	located := protocol.LocateResult{TopicID: uint32(r.Topic().ID), Partitions: 2, Role: protocol.NodeFollowing}
-	r.broker.inspect(func() { r.broker.v2.Features |= protocol.FeatureFollowerReads })
+	r.broker.inspect(func() { r.broker.Features |= protocol.FeatureFollowerReads })
 	r.broker.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		var fetch protocol.Fetch
 		var report protocol.Prefetched

@@ -258,7 +258,7 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) er
 			return err
 		}
 	}
-	if err := p.admissionError(ctx, part, m.needsBatch); err != nil {
+	if err := p.admissionError(ctx, part); err != nil {
 		return err
 	}
 	p.acceptOrDefer(ctx, part, m)
@@ -267,7 +267,7 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) er
 
 // admissionError returns why a message for part cannot be accepted, or nil. Call it after waiting for capacity, because
 // the callback of a failed message may have cancelled ctx during that wait.
-func (p *Producer) admissionError(ctx context.Context, part *producerPartition, needsBatch bool) error {
+func (p *Producer) admissionError(ctx context.Context, part *producerPartition) error {
 	switch s, err := part.session, ctx.Err(); {
 	case err != nil:
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
@@ -275,8 +275,6 @@ func (p *Producer) admissionError(ctx context.Context, part *producerPartition, 
 		return p.closedError()
 	case s.endErr != nil:
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.placement.wrapError(s.endErr))
-	case needsBatch && s.batcher.framing == singlesOnly:
-		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
 	return nil
 }

@@ -2,37 +2,18 @@ package client
 
 import (
 	"cmp"
-	"fmt"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// framing says which publish frames the current connection supports.
-type framing uint8
-
-const (
-	noConnection framing = iota
-	singlesOnly          // protocol version 1
-	// singlesByDefault is protocol version 2 without FeaturePublishBatch. A message that needs a batch is still sent in
-	// one, because the feature level may have risen since the handshake.
-	singlesByDefault
-	batchFraming
-)
-
-// errNeedsBatches fails a message that protocol version 1 cannot carry.
-var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: `properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
 // batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in
 // drafts, which are unsent batches, only until the connection's writer is free.
 type batcher struct {
-	framing           framing
-	supportsDueTimes  bool                                // every node accepts PubFlagDue
+	connected         bool
 	maxWindowMessages int                                 // messages in flight per partition
+	maxDraftMessages  int                                 // messages per draft
 	hasByteLimit      bool                                // defaultWindowBytes also limits each partition
 	readyPartitions   container.Deque[*producerPartition] // the partitions with a draft that can be sent
 }
@@ -53,30 +34,19 @@ func (b *batcher) windowFull(part *producerPartition, n int) bool {
 	return b.reachesWindowLimit(part.pendingCount, part.pendingBytes, n)
 }
 
-// selectFraming sets the framing for a new connection.
-func (s *producerSession) selectFraming(l *link.Conn) {
-	s.batcher.supportsDueTimes = feature.Level(l.BrokerInfo.FeatureLevel) >= feature.DueTimes.Level
-	s.batcher.hasByteLimit = false
-	switch b := &s.batcher; {
-	case l.BrokerInfo.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.maxWindowMessages, b.hasByteLimit =
-			batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishesInFlight), s.opts.BatchWindow == 0
-	case l.IsProtocolV2:
-		b.framing, b.maxWindowMessages = singlesByDefault, s.opts.MaxInFlight
-	default:
-		b.framing, b.maxWindowMessages = singlesOnly, s.opts.MaxInFlight
-		s.failSentBatches(l.Addr)
+func newBatcher(opts *ProducerOptions, maxDraftMessages int) batcher {
+	window := cmp.Or(opts.BatchWindow, maxPublishesInFlight)
+	return batcher{
+		maxWindowMessages: window, maxDraftMessages: min(maxDraftMessages, window), hasByteLimit: opts.BatchWindow == 0,
 	}
 }
 
-// sendsSingly reports whether count messages that do not need a batch are sent as one PUB each. On a connection that
-// supports batches, only a lone message is sent as a PUB. A PUB in flight limits the partition to
-// protocol.ProducerWindow messages (see canSend), so even a lone message is batched if a larger window is configured or
-// in use.
-func (b *batcher) sendsSingly(part *producerPartition, count int) bool {
-	return b.framing != batchFraming ||
-		(count == 1 && (b.maxWindowMessages <= protocol.ProducerWindow ||
-			(b.hasByteLimit && part.inflightMessageCount < protocol.ProducerWindow)))
+// sendsSingly reports whether a lone message that does not need a batch is sent as a PUB. A PUB in flight limits the
+// partition to protocol.ProducerWindow messages (see canSend), so the message is batched if a larger window is
+// configured or in use.
+func (b *batcher) sendsSingly(part *producerPartition) bool {
+	return b.maxWindowMessages <= protocol.ProducerWindow ||
+		(b.hasByteLimit && part.inflightMessageCount < protocol.ProducerWindow)
 }
 
 // canSend reports whether count more messages of part may be sent now. Everything in flight must fit in the broker's
@@ -87,7 +57,7 @@ func (b *batcher) canSend(part *producerPartition, count int) bool {
 	if part.inflightPubCount > 0 {
 		window = min(window, protocol.ProducerWindow)
 	}
-	return b.framing != noConnection && !part.retrying &&
+	return b.connected && !part.retrying &&
 		(part.inflightMessageCount == 0 || (part.inflightMessageCount+count <= window &&
 			part.inflightFrameCount < protocol.ProducerWindow))
 }
@@ -101,8 +71,8 @@ func (s *producerSession) accept(part *producerPartition, m *outgoingMessage) {
 			return
 		}
 		s.compressor.queueDraft(part, d)
-	} else if alone := b.framing != batchFraming || m.size > maxDraftBytes/2; alone && !m.needsBatch &&
-		b.sendsSingly(part, 1) && b.canSend(part, 1) && s.inflight.Len() < maxPublishesInFlight {
+	} else if alone := m.size > maxDraftBytes/2; alone && !m.needsBatch &&
+		b.sendsSingly(part) && b.canSend(part, 1) && s.inflight.Len() < maxPublishesInFlight {
 		s.sendSingle(part, &m.Message, m.pubOptions, m.resultTarget) // saves the copy into a draft
 		s.outbox.Wake()
 		return
@@ -139,15 +109,14 @@ func (s *producerSession) fitsDraft(d *draftBatch, size int) bool {
 	if s.opts.Compression != CompressionNone {
 		limit = maxCompressibleDraftBytes
 	}
-	return d.builder.Count() < min(maxDraftMessages, s.batcher.maxWindowMessages) && d.builder.Len()+size <= limit
+	return d.builder.Count() < s.batcher.maxDraftMessages && d.builder.Len()+size <= limit
 }
 
-// canJoinDraft reports whether m may be added to d. If the broker might refuse batches, messages that need a batch are
-// kept apart from those that do not. Messages with and without a producer time are always kept apart, so that the Kafka
-// listener can fill in the broker's time without decoding the batch.
+// canJoinDraft reports whether m may be added to d. Messages with and without a producer time are kept apart, so that
+// the Kafka listener can fill in the broker's time without decoding the batch.
 func (s *producerSession) canJoinDraft(d *draftBatch, m *outgoingMessage) bool {
 	return !d.sealed && !m.needsOwnBatch && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
-		(d.needsBatch == m.needsBatch || s.batcher.framing == batchFraming) && s.fitsDraft(d, int(m.size))
+		s.fitsDraft(d, int(m.size))
 }
 
 // sendableDraft returns part's first draft if it may be sent now.
@@ -156,7 +125,7 @@ func (b *batcher) sendableDraft(part *producerPartition) *draftBatch {
 		return nil
 	}
 	d := *part.drafts.Front()
-	if d.compressing || !b.canSend(part, d.builder.Count()) || (d.needsBatch && b.framing == singlesOnly) {
+	if d.compressing || !b.canSend(part, d.builder.Count()) {
 		return nil
 	}
 	return d
@@ -217,20 +186,12 @@ func (s *producerSession) resumeDrafts() {
 	}
 }
 
-// sendDraft sends d as one PUB_BATCH, or as one PUB per message. Resends use the same frames.
+// sendDraft sends d as one PUB_BATCH, or as a PUB if it has a lone message. Resends use the same frames.
 func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 	defer d.recycle()
-	if !d.needsBatch && s.batcher.sendsSingly(part, d.builder.Count()) {
-		targets := *d.resultTargets
+	if !d.needsBatch && d.builder.Count() == 1 && s.batcher.sendsSingly(part) {
 		for _, m := range d.builder.Messages() {
-			from := targets[0]
-			if rest := &targets[0]; rest.count == 1 {
-				targets = targets[1:]
-			} else { // the target covers several records of a SendBatch
-				from.count, from.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
-				rest.tag, rest.count, rest.size = rest.tag+1, rest.count-1, rest.size-from.size
-			}
-			s.sendSingle(part, &m, d.pubOptions, from)
+			s.sendSingle(part, &m, d.pubOptions, (*d.resultTargets)[0])
 		}
 		recycleTargets(d.resultTargets)
 		return
@@ -239,7 +200,7 @@ func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 	if d.sealed {
 		size = len(d.compressed)
 	}
-	flags, extra := d.flagsWithDueTime(s.batcher.supportsDueTimes)
+	flags, extra := d.flagsWithDueTime()
 	pub := protocol.PubBatch{TopicID: uint32(s.localTopic.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
 	e := pendingFrame{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(),
@@ -255,7 +216,7 @@ func (s *producerSession) sendDraft(part *producerPartition, d *draftBatch) {
 }
 
 func (s *producerSession) sendSingle(part *producerPartition, m *batch.Message, options pubOptions, from resultTarget) {
-	flags, extra := options.flagsWithDueTime(s.batcher.supportsDueTimes)
+	flags, extra := options.flagsWithDueTime()
 	pub := protocol.Pub{
 		TopicID: s.localTopic.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs,
 		Key: m.Key, Value: m.Value,
@@ -272,39 +233,5 @@ func (s *producerSession) sendSingle(part *producerPartition, m *batch.Message, 
 func (s *producerSession) failDraft(part *producerPartition, err error) {
 	for _, from := range *part.drafts.Take().resultTargets {
 		s.queueCompletion(part, &from, Result{}, err)
-	}
-}
-
-// failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their
-// results.
-func (s *producerSession) failUnsendable(part *producerPartition) {
-	for s.batcher.framing == singlesOnly &&
-		part.inflightMessageCount+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
-		(*part.drafts.Front()).needsBatch {
-		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
-	}
-}
-
-// failSentBatches fails the batches that were sent on an earlier connection, when the new connection cannot carry
-// batches. Resending their messages singly could store them twice.
-func (s *producerSession) failSentBatches(addr string) {
-	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
-		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})
-	for _, part := range s.ownPartitions {
-		for n := part.retryQueue.Len(); n > 0; n-- {
-			if e := part.retryQueue.Take(); e.batchTargets != nil {
-				s.finishFrame(&e, Result{}, err)
-			} else {
-				part.retryQueue.Push(e)
-			}
-		}
-	}
-	for n := s.inflight.Len(); n > 0; n-- {
-		if e := s.popInflight(); e.batchTargets != nil {
-			e.part.resentFirstFrameOnly = false
-			s.finishFrame(&e, Result{}, err)
-		} else {
-			s.pushInflight(e)
-		}
 	}
 }

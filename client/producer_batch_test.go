@@ -52,7 +52,7 @@ func (g *gatedProducer) requireFrames(t *testing.T, singles int, counts ...int) 
 	t.Helper()
 	g.broker.inspect(func() {
 		var got []int
-		for _, m := range g.broker.v2.batches {
+		for _, m := range g.broker.batches {
 			got = append(got, batch.Count(m.Batch))
 		}
 		if n := g.broker.seen[protocol.OpPub]; n != singles || !slices.Equal(got, counts) {
@@ -70,7 +70,7 @@ func numberedRecords(n int) (records []Record) {
 
 func TestBatching_GathersEqualDelaysAndFlags(t *testing.T) {
 	t.Parallel()
-	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
+	p := newGatedProducer(t, newFakeBroker(t), ProducerOptions{})
 	records := numberedRecords(10)
 	records[3].Delay, records[4].Delay, records[5].Redriven = time.Second, time.Second, true
 	results, errs := p.together(t, records...)
@@ -86,7 +86,7 @@ func TestBatching_GathersEqualDelaysAndFlags(t *testing.T) {
 
 func TestBatching_AWideWindowSendsOnlyBatches(t *testing.T) {
 	t.Parallel()
-	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{BatchWindow: 4096})
+	p := newGatedProducer(t, newFakeBroker(t), ProducerOptions{BatchWindow: 4096})
 	_, errs := p.together(t, numberedRecords(2049)...)
 	requireNoErrors(t, errs)
 	p.requireFrames(t, 0, 1024, 1024, 1)
@@ -94,9 +94,9 @@ func TestBatching_AWideWindowSendsOnlyBatches(t *testing.T) {
 
 func TestBatching_ResendsABatchUnchanged(t *testing.T) {
 	t.Parallel()
-	b := newBatchBroker(t)
+	b := newFakeBroker(t)
 	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		lost := op == protocol.OpPubBatch && b.seen[op] == 1 && c.requestV2(op, payload)
+		lost := op == protocol.OpPubBatch && b.seen[op] == 1 && c.requestBatches(op, payload)
 		if lost {
 			c.out = nil
 		}
@@ -110,7 +110,7 @@ func TestBatching_ResendsABatchUnchanged(t *testing.T) {
 	}
 	p.requireFrames(t, 0, 50, 50)
 	b.inspect(func() {
-		if sent := b.v2.batches; !reflect.DeepEqual(sent[0], sent[1]) || len(sent[0].Batch) > 1000 {
+		if sent := b.batches; !reflect.DeepEqual(sent[0], sent[1]) || len(sent[0].Batch) > 1000 {
 			t.Errorf("want one compressed batch twice, got %+v", sent)
 		}
 	})
@@ -119,7 +119,7 @@ func TestBatching_ResendsABatchUnchanged(t *testing.T) {
 func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
 	t.Parallel()
 	for _, opts := range []ProducerOptions{{MaxInFlight: 3}, {MaxInFlight: 64}, {Compression: CompressionSnappy, MaxInFlight: 64}, {BatchWindow: 1500}} {
-		b, rng := newBatchBroker(t), rand.New(rand.NewPCG(1, 2))
+		b, rng := newFakeBroker(t), rand.New(rand.NewPCG(1, 2))
 		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 			switch fault := rng.IntN(40); {
 			case !isPublishOp(op) || fault > 1:
@@ -127,7 +127,7 @@ func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
 			case fault == 0:
 				return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
 			default:
-				c.requestV2(op, payload)
+				c.requestBatches(op, payload)
 				c.out = nil
 				return nil, true, true
 			}
@@ -151,73 +151,49 @@ func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
 	}
 }
 
+// refuseBatches makes the broker refuse every PUB_BATCH.
+func refuseBatches(b *fakeBroker, code protocol.ErrorCode, text string) {
+	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		return protocol.AppendErr(nil, code, op, text), op == protocol.OpPubBatch, false
+	})
+}
+
 func TestBatching_AnUnknownOutcomeIsNeverPublishedAgain(t *testing.T) {
 	t.Parallel()
-	for _, want := range []protocol.ErrorCode{protocol.CodeBatchOverlap, protocol.CodeFeatureNotEnabled} {
-		b := newBatchBroker(t)
-		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-			if op == protocol.OpPubBatch && want == protocol.CodeFeatureNotEnabled { // a version 1 broker takes over
-				b.v2, b.onFrame = nil, refuseVersion2
-				return nil, true, true
-			}
-			return protocol.AppendErr(nil, want, op, ""), op == protocol.OpPubBatch, false
-		})
-		p := newGatedProducer(t, b, ProducerOptions{})
-		_, errs := p.together(t, append(numberedRecords(3), Record{Value: []byte("next"), Redriven: true})...)
-		for _, err := range errs[:3] {
-			if !errors.Is(err, want) || !strings.Contains(err.Error(), "may be stored") {
-				t.Errorf("got %v, want %s", err, want.Name())
-			}
-		}
-		requireStored(t, b, p.log, 0, []string{"next"})
-	}
-}
-
-func TestProperties_FailOnVersion1AndLeaveOtherMessagesAlone(t *testing.T) {
-	t.Parallel()
-	b, ctx := newFakeBroker(t), testContext(t)
-	b.hook(refuseVersion2)
+	b := newFakeBroker(t)
+	refuseBatches(b, protocol.CodeBatchOverlap, "")
 	p := newGatedProducer(t, b, ProducerOptions{})
-	p.gate.Lock() // the producer cannot learn the broker's version
-	b.dropConnections()
-	eventually(t, b, "the producer is disconnected", func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.sessions[0].batcher.framing == noConnection
-	})
-	records := numberedRecords(4)
-	records[2].Properties.Tag = "paid"
-	var errs []error
-	for _, r := range records {
-		if err := p.SendFunc(ctx, r, func(_ Result, err error) { errs = append(errs, err) }); err != nil {
-			errs = append(errs, err)
+	_, errs := p.together(t, append(numberedRecords(3), Record{Value: []byte("next"), Redriven: true})...)
+	for _, err := range errs[:3] {
+		if !errors.Is(err, protocol.CodeBatchOverlap) || !strings.Contains(err.Error(), "may be stored") {
+			t.Errorf("got %v", err)
 		}
 	}
-	p.gate.Unlock()
-	if err := p.Flush(ctx); err != nil || !errors.Is(errs[2], protocol.CodeFeatureNotEnabled) {
-		t.Errorf("accepted while disconnected: %v, %v", errs, err)
-	}
-	if _, err := p.Send(ctx, records[2]); !errors.Is(err, protocol.CodeFeatureNotEnabled) {
-		t.Errorf("while connected: %v", err)
-	}
-	requireStored(t, b, p.log, 0, []string{"0", "1", "3"})
+	requireStored(t, b, p.log, 0, []string{"next"})
 }
 
-func TestBatching_BelowLevel2OnlyPropertiesUseBatches(t *testing.T) {
+func TestBatching_PassesOnTheRefusalOfABrokerThatIsNotFinalized(t *testing.T) {
 	t.Parallel()
-	b := newBatchBroker(t)
-	b.inspect(func() { b.v2.ConnectResult = protocol.ConnectResult{FeatureLevel: 1} })
+	const advice = `run "mortarmq cluster finalize"`
+	b := newFakeBroker(t)
+	b.inspect(func() { b.ConnectResult = protocol.ConnectResult{Features: protocol.BaseFeatures, FeatureLevel: 1} })
+	refuseBatches(b, ErrFeatureNotEnabled, advice)
 	p := newGatedProducer(t, b, ProducerOptions{})
-	records := numberedRecords(5)
-	records[2].Properties.ID = "id"
-	p.together(t, records...)
-	p.requireFrames(t, 4, 1)
-	requireStored(t, b, p.log, 0, numbers(5))
+	_, errs := p.together(t, numberedRecords(3)...)
+	for _, err := range errs {
+		if !errors.Is(err, ErrFeatureNotEnabled) || !strings.Contains(err.Error(), advice) {
+			t.Errorf("got %v", err)
+		}
+	}
+	b.hook(nil) // as finalizing does
+	_, errs = p.together(t, numberedRecords(3)...)
+	requireNoErrors(t, errs)
+	requireStored(t, b, p.log, 0, numbers(3))
 }
 
 func TestProperties_ReachTheConsumer(t *testing.T) {
 	t.Parallel()
-	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
+	p := newGatedProducer(t, newFakeBroker(t), ProducerOptions{})
 	records := []Record{
 		{Key: []byte("k"), Value: []byte("v"), Properties: Properties{
 			Headers: []Header{{"h", []byte("1")}, {"h", nil}, {"", []byte{}}}, Tag: "paid", ID: "order-1", Time: time.UnixMilli(1234)}},
@@ -236,7 +212,7 @@ func TestProperties_ReachTheConsumer(t *testing.T) {
 
 func TestProperties_InvalidOnesAreNotSent(t *testing.T) {
 	t.Parallel()
-	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
+	p := newGatedProducer(t, newFakeBroker(t), ProducerOptions{})
 	for want, properties := range map[string]Properties{
 		"NullValue":     {NullValue: true},
 		"EmptyKey":      {EmptyKey: true},
@@ -255,7 +231,7 @@ func TestProperties_InvalidOnesAreNotSent(t *testing.T) {
 }
 
 func TestBatching_AllocatesNothingPerMessage(t *testing.T) {
-	p, ctx := newGatedProducer(t, newBatchBroker(t), ProducerOptions{}), testContext(t)
+	p, ctx := newGatedProducer(t, newFakeBroker(t), ProducerOptions{}), testContext(t)
 	r := Record{Key: []byte("k"), Value: make([]byte, 100)}
 	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].outbox, func() {
 		if n := testing.AllocsPerRun(1000, func() { _ = p.SendFunc(ctx, r, nil) }); n != 0 {

@@ -9,7 +9,7 @@ import (
 
 func TestSendBatch_ResendsOnlyTheRecordThatWasRefused(t *testing.T) {
 	t.Parallel()
-	b, sent := newBatchBroker(t), map[uint16]int{}
+	b, sent := newFakeBroker(t), map[uint16]int{}
 	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		var single protocol.Pub
 		var several protocol.PubBatch

@@ -20,7 +20,6 @@ import (
 //
 // A record with a key goes to its key's partition. The records without a key all go to one partition. Later calls use
 // the same partition, until it has received 1 MiB or cannot take more. ProducerOptions.Route overrides both rules.
-// Below feature level 2 the records are sent one by one, with the same guarantees.
 func (p *Producer) SendBatch(ctx context.Context, records []Record) (BatchResult, error) {
 	var (
 		result BatchResult
@@ -90,8 +89,7 @@ type batchAdmission struct {
 
 	preparedMessages []outgoingMessage // the records with more than a key and a value, in order
 	totalBytes       int
-	keylessBytes     int // the size of the records that go to keylessPart
-	needsBatch       bool
+	keylessBytes     int                  // the size of the records that go to keylessPart
 	partitions       []*producerPartition // the partitions that get records
 	keylessPart      *producerPartition
 }
@@ -110,7 +108,7 @@ func (b *batchAdmission) usesStickyPartition(m *Record) bool {
 // validate validates the records and computes their sizes.
 func (b *batchAdmission) validate() error {
 	result := &b.call.result
-	result.count, b.needsBatch = len(b.records), b.producer.opts.Compression != CompressionNone
+	result.count = len(b.records)
 	for i := range b.records {
 		m := &b.records[i]
 		size := protocol.PubFrameLen(len(m.Key), len(m.Value))
@@ -120,7 +118,7 @@ func (b *batchAdmission) validate() error {
 				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.producer.topic.Name, i, err)
 			}
 			b.preparedMessages = append(b.preparedMessages, out)
-			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
+			size = int(out.size)
 		}
 		b.totalBytes += size
 		if b.usesStickyPartition(m) {
@@ -181,7 +179,7 @@ func (b *batchAdmission) awaitCapacity(ctx context.Context) (err error) {
 		b.partitions = append(b.partitions, b.keylessPart)
 	}
 	for _, part := range b.partitions {
-		if err := p.admissionError(ctx, part, b.needsBatch); err != nil {
+		if err := p.admissionError(ctx, part); err != nil {
 			return err
 		}
 	}

@@ -35,9 +35,9 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 		broker func(testing.TB) *fakeBroker
 		opts   ProducerOptions
 	}{
-		"default":   {newBatchBroker, ProducerOptions{}},
-		"narrow":    {newBatchBroker, ProducerOptions{MaxInFlight: 7}},
-		"zstd":      {newBatchBroker, ProducerOptions{Compression: CompressionZstd, MaxInFlight: 64}},
+		"default":   {newFakeBroker, ProducerOptions{}},
+		"narrow":    {newFakeBroker, ProducerOptions{MaxInFlight: 7}},
+		"zstd":      {newFakeBroker, ProducerOptions{Compression: CompressionZstd, MaxInFlight: 64}},
 		"version 1": {newFakeBroker, ProducerOptions{MaxInFlight: 16}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 				case fault == 0:
 					return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
 				default:
-					c.requestV2(op, payload)
+					c.requestBatches(op, payload)
 					c.out = nil
 					return nil, true, true
 				}
@@ -96,7 +96,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 
 func TestSendBatch_ReportsWhichRecordsFailed(t *testing.T) {
 	t.Parallel()
-	b := newBatchBroker(t)
+	b := newFakeBroker(t)
 	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		var m protocol.PubBatch
 		refused := op == protocol.OpPubBatch && m.Decode(payload) == nil && m.Partition == 1
@@ -123,16 +123,14 @@ func TestSendBatch_ReportsWhichRecordsFailed(t *testing.T) {
 func TestSendBatch_AcceptsAllOrNothing(t *testing.T) {
 	t.Parallel()
 	b, ctx := newFakeBroker(t), testContext(t)
-	b.hook(refuseVersion2)
 	p, topic := producerWith(t, b, 1, ProducerOptions{})
 	if _, err := p.SendBatch(ctx, numberedRecords(1)); err != nil {
 		t.Fatal(err)
 	}
 	for want, bad := range map[error]Record{
-		ErrKeyTooLarge:                 {Key: make([]byte, 256)},
-		ErrDelay:                       {Delay: -time.Hour},
-		ErrInvalidProperties:           {Properties: Properties{ID: "\xff"}},
-		protocol.CodeFeatureNotEnabled: {Properties: Properties{ID: "id"}},
+		ErrKeyTooLarge:       {Key: make([]byte, 256)},
+		ErrDelay:             {Delay: -time.Hour},
+		ErrInvalidProperties: {Properties: Properties{ID: "\xff"}},
 	} {
 		if r, err := p.SendBatch(ctx, append(numberedRecords(2), bad)); !errors.Is(err, want) || r.Len() != 0 {
 			t.Errorf("got %v, want %v", err, want)
@@ -149,7 +147,7 @@ func TestSendBatch_AcceptsAllOrNothing(t *testing.T) {
 
 func TestSendBatch_KeylessRecordsStayOnAPartitionForAMebibyte(t *testing.T) {
 	t.Parallel()
-	p, _ := producerWith(t, newBatchBroker(t), 3, ProducerOptions{})
+	p, _ := producerWith(t, newFakeBroker(t), 3, ProducerOptions{})
 	records := slices.Repeat([]Record{{Value: make([]byte, 16<<10)}}, 16)
 	var first uint16
 	for n := range uint16(12) {
@@ -191,7 +189,11 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 	b := newFakeBroker(t)
 	b.hook(silence)
 	next := uint16(0)
-	p, _ := producerWith(t, b, 64, ProducerOptions{Route: func(_ []byte, n uint16) uint16 { next++; return next % n }})
+	b.addTopic("orders", 64)
+	p, err := dialFake(t, b, oneByOne).NewProducer(testContext(t), "orders", ProducerOptions{Route: func(_ []byte, n uint16) uint16 { next++; return next % n }})
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := p.SendBatchFunc(testContext(t), make([]Record, 64*protocol.ProducerWindow), nil); err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +210,7 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 }
 
 func TestSendBatch_AllocatesNothingPerMessage(t *testing.T) {
-	p, ctx := newGatedProducer(t, newBatchBroker(t), ProducerOptions{}), testContext(t)
+	p, ctx := newGatedProducer(t, newFakeBroker(t), ProducerOptions{}), testContext(t)
 	records := slices.Repeat([]Record{{Key: []byte("k"), Value: make([]byte, 10)}}, 1000)
 	p.gate.during(t, p.broker, &p.mu, &p.sessions[0].outbox, func() {
 		if n := testing.AllocsPerRun(10, func() { _ = p.SendBatchFunc(ctx, records, nil) }); n > 100 {
@@ -230,7 +232,7 @@ func TestWindow_IsBoundedByBytesUnlessAnOptionCountsMessages(t *testing.T) {
 		{ProducerOptions{MaxInFlight: protocol.ProducerWindow}, 200, protocol.ProducerWindow},
 		{ProducerOptions{BatchWindow: 20_000}, 200, 20_000},
 	} {
-		b := newBatchBroker(t)
+		b := newFakeBroker(t)
 		p, _ := producerWith(t, b, 1, c.opts)
 		if _, err := p.Send(testContext(t), Record{}); err != nil {
 			t.Fatal(err)
@@ -252,7 +254,7 @@ func TestWindow_IsBoundedByBytesUnlessAnOptionCountsMessages(t *testing.T) {
 
 func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *testing.T) {
 	t.Parallel()
-	b, ctx := newBatchBroker(t), testContext(t)
+	b, ctx := newFakeBroker(t), testContext(t)
 	b.hook(silence)
 	p, _ := producerWith(t, b, 1, ProducerOptions{})
 	p.SendAsync(ctx, Record{})

@@ -63,7 +63,7 @@ func (p *Producer) addSession(c *Client, local Topic, share *producerPlacement) 
 	s := &producerSession{Producer: p, client: c, placement: share, localTopic: local,
 		ownPartitions: make([]*producerPartition, local.Partitions)}
 	s.outbox.Init(&p.mu, s.sendDrafts)
-	s.batcher.maxWindowMessages = p.opts.MaxInFlight
+	s.batcher = newBatcher(&p.opts, cmp.Or(c.options.maxDraftMessages, maxDraftMessages))
 	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), onFinished: s.scheduleDrafts}
 	s.nextPartitionIndex = rand.IntN(len(s.ownPartitions)) // a random start balances short-lived producers
 	id := p.newProducerID()
@@ -271,7 +271,6 @@ func (e *pendingFrame) assignSequence() {
 // resumeSendingOrRetry schedules a partition's drafts. If the partition is retrying and has nothing in flight, it
 // resends the retry queue, starts the backoff for that, or fails the messages.
 func (s *producerSession) resumeSendingOrRetry(part *producerPartition) {
-	s.failUnsendable(part)
 	s.scheduleDrafts(part)
 	if !part.retrying || part.inflightMessageCount > 0 || part.retryTimerSet {
 		return
@@ -426,7 +425,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	}
 	s.outbox.Reset()
 	s.addPartitions()
-	s.selectFraming(l)
+	s.batcher.connected = true
 	if s.placement != nil {
 		s.placement.health.onConnect()
 	}
@@ -460,7 +459,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 		if s.placement != nil {
 			s.wakeSenders()
-		} else if query := s.partitionCount.pollRequestIfDue(l, s.localTopic.ID, &s.binding); query != nil {
+		} else if query := s.partitionCount.pollRequestIfDue(s.localTopic.ID, &s.binding); query != nil {
 			s.mu.Lock()
 			s.outbox.Send(query)
 			s.mu.Unlock()
@@ -475,7 +474,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	l.Close()
 	s.mu.Lock()
 	s.outbox.StopWriter()
-	s.batcher.framing = noConnection
+	s.batcher.connected = false
 	if s.placement != nil {
 		s.placement.health.onDisconnect()
 		s.wakeWaiters()
@@ -492,7 +491,7 @@ func (s *producerSession) bindTopic(l *link.Conn) error {
 	}
 	// Quarantined metadata is no reason to end the session, because it may be restored. Until then the broker refuses
 	// each publish.
-	if err := s.partitionCount.bindTopic(s.client, l, s.localTopic, &s.binding, !s.everConnected); !errors.Is(err, protocol.CodeMetadataQuarantined) {
+	if err := s.partitionCount.bindTopic(s.client, l, s.localTopic, &s.binding); !errors.Is(err, protocol.CodeMetadataQuarantined) {
 		return err
 	}
 	return nil

@@ -133,7 +133,7 @@ func (s *producerSession) bindPlacement(l *link.Conn) error {
 		return err
 	}
 	if s.everConnected {
-		return s.client.bindTopic(l, &s.localTopic, &s.binding, false)
+		return s.client.bindTopic(l, &s.localTopic, &s.binding)
 	}
 	var found keyHashLookupResult
 	flags := keyHashLookupFlags(l.BrokerInfo.Features)
@@ -143,7 +143,7 @@ func (s *producerSession) bindPlacement(l *link.Conn) error {
 	}
 	if err == nil {
 		s.localTopic.ID, s.binding = found.TopicID, topicBinding{}
-		err = s.client.bindTopic(l, &s.localTopic, &s.binding, false)
+		err = s.client.bindTopic(l, &s.localTopic, &s.binding)
 	}
 	if err != nil {
 		return err

@@ -266,7 +266,7 @@ func TestSpreadProducer_ChecksClusterIDAndFollowsARestoredGroup(t *testing.T) {
 	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{})
-	groups[1].inspect(func() { groups[1].v2.ClusterID = [16]byte{99} }) // another cluster has taken the address
+	groups[1].inspect(func() { groups[1].ClusterID = [16]byte{99} }) // another cluster has taken the address
 	groups[1].dropConnections()
 	await.True(t, "the node is refused", func() bool {
 		p.mu.Lock()
@@ -312,9 +312,13 @@ func TestRoute_IgnoresAGroupThatIsBehind(t *testing.T) {
 	}
 }
 
-func TestRoute_OldBrokerHasNone(t *testing.T) {
+func TestRoute_ABrokerThatIsNotFinalizedHasNone(t *testing.T) {
 	t.Parallel()
-	c, ctx := dialFake(t, newFakeBroker(t)), testContext(t) // fails the test if it is sent ROUTE
+	b := newFakeBroker(t)
+	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		return protocol.AppendErr(nil, ErrFeatureNotEnabled, op, ""), op == protocol.OpRoute, false
+	})
+	c, ctx := dialFake(t, b), testContext(t)
 	if routes, err := c.Routes(ctx); err != nil || len(routes) != 0 {
 		t.Errorf("got %v, %v", routes, err)
 	}

@@ -39,9 +39,12 @@ func dialFake(tb testing.TB, b *fakeBroker, opts ...Option) *Client {
 	return c
 }
 
+// oneByOne makes a client send each message in a PUB of its own, so that a test can respond to each differently.
+func oneByOne(c *config) { c.maxDraftMessages = 1 }
+
 func newTestProducer(tb testing.TB, b *fakeBroker, topic string, opts ProducerOptions) *Producer {
 	tb.Helper()
-	p, err := dialFake(tb, b).NewProducer(testContext(tb), topic, opts)
+	p, err := dialFake(tb, b, oneByOne).NewProducer(testContext(tb), topic, opts)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -1082,12 +1085,9 @@ func TestProducer_KeepsAnIdleConnectionAlive(t *testing.T) {
 
 func TestProducer_SteadyStateDoesNotAllocatePerMessage(t *testing.T) {
 	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	p := newTestProducer(t, b, "orders", ProducerOptions{})
+	p, _ := producerWith(t, b, 1, ProducerOptions{})
 	// Answers are withheld, so that only the sending side is measured.
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return nil, op == protocol.OpPub, false
-	})
+	b.hook(silence)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	m := Record{Key: []byte("k"), Value: make([]byte, 10)}

@@ -22,9 +22,8 @@ type Header struct {
 
 // Properties are the optional parts of a message. They survive retries and dead-lettering.
 //
-// Properties need feature level 2. Below that level, publishing a message with properties fails with
-// ErrFeatureNotEnabled; they are never dropped silently. A message may have up to 1,024 headers with a total of 64 KiB,
-// including Tag and ID. Their size counts toward MaxValueLen.
+// A message may have up to 1,024 headers with a total of 64 KiB, including Tag and ID. Their size counts toward
+// MaxValueLen.
 type Properties struct {
 	// Headers keep their order, and names may repeat.
 	Headers []Header

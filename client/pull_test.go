@@ -28,7 +28,7 @@ func TestConsumer_PullReceivesEverythingInOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 1001 })
+		eventually(t, b, "all are acknowledged", func() bool { return len(b.acked) == 1001 })
 		b.inspect(func() {
 			if b.subs[0].Flags&protocol.SubFlagStream != 0 {
 				t.Error("SUB asks for STREAM")

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -51,9 +50,6 @@ func (c *Client) purgeLocal(ctx context.Context, topic string, opts PurgeOptions
 	err := protocol.ValidateDelete(request.Topic)
 	if err == nil {
 		payload, err = c.link.Call(ctx, request.AppendFrame(nil))
-	}
-	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag
-		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "the broker is too old to purge topics; upgrade it"}
 	}
 	var result protocol.PurgeResult
 	if err == nil {

@@ -61,14 +61,12 @@ func (c *Client) PurgeBefore(
 }
 
 // declareOnPlainTopic sends the DECLARE m and decodes the response into result. It is for requests that work only on
-// plain topics, and that older brokers do not support. For a spread topic, the error's message ends with ifSpread.
+// plain topics. For a spread topic, the error's message ends with ifSpread.
 func (c *Client) declareOnPlainTopic(
 	ctx context.Context, m *protocol.Declare, result interface{ Decode([]byte) error }, ifSpread string,
 ) error {
 	payload, err := c.link.Call(ctx, m.AppendFrame(nil))
 	switch {
-	case errors.Is(err, protocol.CodeMalformedPayload):
-		return fmt.Errorf("%w: upgrade every node", ErrBrokerTooOld)
 	case errors.Is(err, protocol.CodeSpreadTopic):
 		return &Error{Code: protocol.CodeSpreadTopic, Message: "the topic is spread over replica groups, so " + ifSpread}
 	case err != nil:

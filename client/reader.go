@@ -53,8 +53,7 @@ type StoredMessage struct {
 	ProducerID, ProducerSeq uint64
 	// Redriven reports that the message was republished from a dead-letter topic.
 	Redriven bool
-	// Cancelled reports that no consumer group will start the message. Only Find sets it, and not with brokers up to
-	// release 0.6.0.
+	// Cancelled reports that no consumer group will start the message. Only Find sets it.
 	Cancelled bool
 }
 
@@ -91,9 +90,8 @@ type Reader struct {
 }
 
 // NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader
-// returns. The error is ErrUnknownTopic if the topic does not exist, and ErrBrokerTooOld if the broker cannot read
-// without a group. On a spread topic, every replica group that holds one of the partitions must respond; a *ShareError
-// names each that does not.
+// returns. The error is ErrUnknownTopic if the topic does not exist. On a spread topic, every replica group that holds
+// one of the partitions must respond; a *ShareError names each that does not.
 func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
 	r, err := c.newReader(ctx, topic, opts)
 	if err != nil {
@@ -201,7 +199,7 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		for more && s.Sequence < r.page.nextSequence { // the broker sends whole batches, so skip the earlier messages
 			more = s.Next()
 		}
-		if !more || (s.Sequence != r.page.nextSequence && !r.page.mayHaveGaps) {
+		if !more {
 			r.page.reportDamage(ctx)
 			r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
 				r.topicName, partition, r.page.nextSequence, cmp.Or(s.Err(), errMissingRecord))

@@ -31,6 +31,7 @@ type readCursor struct {
 }
 
 // fetchedPage is one FETCH response. It holds the messages from nextSequence up to, but not including, endSequence.
+// Some of those sequences may have no message.
 type fetchedPage struct {
 	fetcher                   *fetcher
 	cursor                    *readCursor
@@ -38,7 +39,6 @@ type fetchedPage struct {
 	client                    *Client // the client that connected to that node
 	records                   []byte
 	nextSequence, endSequence uint64
-	mayHaveGaps               bool // some sequences before endSequence may have no message
 }
 
 // fetcher is a Reader's session with one replica group. It requests only as much as it can buffer, so it can keep
@@ -162,12 +162,6 @@ func (f *fetcher) releaseCursor(c *readCursor) bool {
 }
 
 func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
-	if !l.BrokerInfo.Features.Has(protocol.FeatureFetch) {
-		if err := l.CheckLeader(); err != nil {
-			return false, err // during an upgrade the leader may be newer
-		}
-		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.Addr)
-	}
 	at := &readConn{Conn: l}
 	if l.BrokerInfo.Features.Has(protocol.FeatureFollowerReads) {
 		if at, err = f.nodeSelector.tryNode(l); err != nil {
@@ -185,7 +179,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	err = f.nodeSelector.usePreferredNode(ctx, at, func(from *readConn) (err error) {
 		from.MarkReady = l.MarkReady
 		s := newFetchStream(f, from.Conn)
-		s.acceptedRole, s.supportsGaps = from.role, from.BrokerInfo.Features.Has(protocol.FeatureGaps)
+		s.acceptedRole = from.role
 		f.nodeAddr = from.Addr
 		progress, err = s.run(ctx)
 		return err
@@ -197,7 +191,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 // reports it, because other nodes may have outdated metadata.
 func (f *fetcher) bindTopic(l *readConn) error {
 	if l.role == protocol.NodeLeading {
-		return f.partitionCount.bindTopic(f.client, l.Conn, f.topic, &f.binding, false)
+		return f.partitionCount.bindTopic(f.client, l.Conn, f.topic, &f.binding)
 	}
 	if !l.hasSameTopic(&f.topic, &f.binding) {
 		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
@@ -295,17 +289,14 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 
 // advanceCursor moves c past a response that covers the sequences [first, next), and hands the response to the
 // application. All messages before the sequence next were stored at or before timeMs.
-func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, timeMs uint64, gaps bool) {
+func (f *fetcher) advanceCursor(c *readCursor, records []byte, first, next, timeMs uint64) {
 	if next <= c.nextSequence {
 		f.releaseCursor(c)
 		return
 	}
-	if !gaps {
-		f.warnOfRemoval(c.Partition, c.nextSequence, first)
-	}
 	p := fetchedPage{fetcher: f, cursor: c, nodeAddr: f.nodeAddr, client: f.client, records: records,
 		nextSequence: max(first, c.nextSequence),
-		endSequence:  min(next, f.endSequence(c.PartitionRange)), mayHaveGaps: gaps}
+		endSequence:  min(next, f.endSequence(c.PartitionRange))}
 	c.nextSequence = next
 	if next > c.restoreMarker.nextSequence {
 		c.restoreMarker = restoreCheckMarker{next, timeMs}
@@ -326,7 +317,7 @@ func (f *fetcher) OnDown(err error) error {
 	f.lastErr = link.MoreInformativeError(f.lastErr, err)
 	var refusal *Error
 	switch {
-	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):
+	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrRestored):
 		return err
 	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() &&
 		!f.client.link.NeedsNewConnection(refusal):

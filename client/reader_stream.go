@@ -31,7 +31,6 @@ type fetchStream struct {
 	*fetcher
 	conn           *link.Conn
 	acceptedRole   protocol.NodeRole
-	supportsGaps   bool               // the broker takes protocol.Fetch.Gaps
 	awaitingResult chan *fetchRequest // the requests whose result is due, oldest first
 
 	mu           sync.Mutex
@@ -71,7 +70,7 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 // sendFetches sends a FETCH for every cursor that becomes idle, until ctx ends.
 func (s *fetchStream) sendFetches(ctx context.Context) {
 	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.acceptedRole,
-		Gaps: s.supportsGaps, WaitMs: uint16(fetchWait.Milliseconds())}
+		Gaps: true, WaitMs: uint16(fetchWait.Milliseconds())}
 	m.GroupCopies = s.opts.GroupCopies && s.conn.BrokerInfo.Features.Has(protocol.FeatureGroupCopies)
 	var frames []byte
 	for c := s.acquireCursor(ctx); c != nil; c = s.acquireCursor(ctx) {
@@ -110,7 +109,7 @@ func (s *fetchStream) write(frames []byte) {
 // keepAlive runs every tick. It polls the partition count when that is due, and tells the link if responses are
 // outstanding. If the connection is idle because the application is not reading, it sends a PING.
 func (s *fetchStream) keepAlive() {
-	if query := s.partitionCount.pollRequestIfDue(s.conn, s.topic.ID, &s.binding); query != nil {
+	if query := s.partitionCount.pollRequestIfDue(s.topic.ID, &s.binding); query != nil {
 		s.write(query)
 	}
 	switch {
@@ -164,7 +163,7 @@ func (s *fetchStream) onRecords(payload []byte) error {
 		}
 	}
 	delete(s.openRequests, m.Partition)
-	s.advanceCursor(r.cursor, m.Records, first, next, lastMs, s.supportsGaps)
+	s.advanceCursor(r.cursor, m.Records, first, next, lastMs)
 	return nil
 }
 
@@ -177,14 +176,13 @@ func (s *fetchStream) onResult(payload []byte) error {
 		return errUnrequestedFetch
 	}
 	r := <-s.awaitingResult
-	if s.supportsGaps { // only the result shows whether retention, not a gap, caused missing sequences
-		s.warnOfRemoval(r.cursor.Partition, r.fromSequence, result.Oldest)
-	}
+	// Only the result shows whether retention, not a gap, caused missing sequences.
+	s.warnOfRemoval(r.cursor.Partition, r.fromSequence, result.Oldest)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.openRequests[r.cursor.Partition] == r { // it had no records
 		delete(s.openRequests, r.cursor.Partition)
-		s.advanceCursor(r.cursor, nil, result.Start, result.Start, result.NowMs, s.supportsGaps)
+		s.advanceCursor(r.cursor, nil, result.Start, result.Start, result.NowMs)
 	}
 	return nil
 }

@@ -13,13 +13,13 @@ import (
 
 // awaitingResponse returns a Reader of sequences 1 to 5 and its stream, on which the first request is in flight.
 func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
-	b := newBatchBroker(t)
+	b := newFakeBroker(t)
 	c := dialFake(t, b, WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
 	f.nodeAddr = b.addr()
 	f.scheduleNextFetch(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, nextSequence: 1})
 	s := newFetchStream(f, nil)
-	s.openRequests[0] = &fetchRequest{cursor: f.acquireCursor(t.Context())}
+	s.openRequests[0] = &fetchRequest{cursor: f.acquireCursor(t.Context()), fromSequence: 1}
 	s.awaitingResult <- s.openRequests[0]
 	return &Reader{pages: f.pages, unfinishedPartitionCount: 1}, s
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/netdial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -56,14 +55,13 @@ type readConn struct {
 	addrs   []string // the cluster's advertised addresses, from protocol.LocateResult
 }
 
-// hasSameTopic reports whether the node's topic is the session's. Their partition counts may differ if topics can grow.
+// hasSameTopic reports whether the node's topic is the session's. Their partition counts may differ.
 func (l *readConn) hasSameTopic(t *Topic, b *topicBinding) bool {
-	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || supportsGrowth(l.Conn)) &&
-		(!b.hasIncarnation || l.binding == *b)
+	return l.topic.ID == t.ID && (!b.hasIncarnation || l.binding == *b)
 }
 
-// locateTopic looks up a topic and the node's role. No other request may be in flight on l. A broker without follower
-// reads responds only if it leads.
+// locateTopic looks up a topic and the node's role. No other request may be in flight on l. A standalone broker has
+// no LOCATE, and always leads.
 func (c *Client) locateTopic(l *link.Conn, name string) (*readConn, error) {
 	defer func(was time.Duration) { l.ReadTimeout = was }(l.ReadTimeout)
 	l.ReadTimeout = min(l.ReadTimeout, c.cfg.DialTimeout)
@@ -85,12 +83,11 @@ func (c *Client) locateTopic(l *link.Conn, name string) (*readConn, error) {
 	}
 	var t protocol.DeclareResult
 	var inc protocol.IncarnationResult
-	reusesIDs := feature.Level(l.BrokerInfo.FeatureLevel) >= feature.IDReuse.Level
 	err := ask(protocol.DeclareFlagLookup, &t)
-	if err == nil && reusesIDs {
+	if err == nil {
 		err = ask(protocol.DeclareFlagIncarnation, &inc)
 	}
-	return &readConn{Conn: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{reusesIDs, inc.Incarnation}}, err
+	return &readConn{Conn: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{true, inc.Incarnation}}, err
 }
 
 // readNodeSelector decides which node serves the reads of one session or call. It belongs to one goroutine at a time.
@@ -315,8 +312,7 @@ func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err 
 
 func (s *readCall) OnDown(err error) error {
 	code, refused := protocol.CodeOf(err)
-	if s.succeeded || errors.Is(err, ErrBrokerTooOld) ||
-		(refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
+	if s.succeeded || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
 		return err
 	}
 	s.lastErr = link.MoreInformativeError(s.lastErr, err)

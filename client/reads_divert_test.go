@@ -32,7 +32,8 @@ func TestDivert_CancellationIsNotAFollowerFailure(t *testing.T) {
 		t.Cleanup(func() { theirs.Close() })
 		go func() {
 			theirs.Read(make([]byte, 1024))
-			theirs.Write(protocol.AppendOKEmpty(nil, protocol.OpConnect))
+			theirs.Write(fakeConnectResult.AppendOK(nil))
+			theirs.Read(make([]byte, 1024))
 		}()
 		return ours, nil
 	}

@@ -20,9 +20,7 @@ const (
 // fetchResponse is the verified and decoded response to one FETCH.
 type fetchResponse struct {
 	protocol.FetchResult
-	mayHaveGaps bool
-	// messages begin at the requested sequence, unless it is no longer stored. They are consecutive unless mayHaveGaps
-	// is set.
+	// messages begin at the requested sequence, unless it is no longer stored. There may be gaps between them.
 	messages    []batch.Stored
 	memoryBytes int
 }
@@ -39,8 +37,7 @@ func (l *readConn) sendFetch(partition uint16, from uint64, maxBytes int, allowG
 
 // fetch calls sendFetch and reads the response. No other request may be in flight.
 func (l *readConn) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
-	f.mayHaveGaps = l.BrokerInfo.Features.Has(protocol.FeatureGaps)
-	if err := l.sendFetch(partition, from, maxBytes, f.mayHaveGaps); err != nil {
+	if err := l.sendFetch(partition, from, maxBytes, true); err != nil {
 		return f, err
 	}
 	for {
@@ -79,10 +76,10 @@ func (f *fetchResponse) decode(payload []byte, from uint64) error {
 	want := from
 	for s.Reset(m.Records); f.memoryBytes < maxDecodedBytes && s.Next(); {
 		switch {
-		case s.Sequence == want, s.Sequence > want && f.mayHaveGaps:
+		case s.Sequence >= want:
 			want = s.Sequence + 1
 			f.messages, f.memoryBytes = append(f.messages, s.Stored), f.memoryBytes+s.Size+decodedOverheadBytes
-		case s.Sequence > want || len(f.messages) > 0:
+		case len(f.messages) > 0:
 			return fmt.Errorf("client: partition %d: sequence %d: %w", m.Partition, want, errMissingRecord)
 		}
 	}

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,11 +14,8 @@ func TestFetchResponse_CrossesGapsOnlyIfItAskedForThem(t *testing.T) {
 	}
 	payload := recordsFrame(records...)[protocol.HeaderSize:]
 
-	f := fetchResponse{mayHaveGaps: true}
+	var f fetchResponse
 	if err := f.decode(payload, 1); err != nil || len(f.messages) != messages || cap(f.messages) > 4*messages {
 		t.Errorf("%d messages in a list for %d: %v", len(f.messages), cap(f.messages), err)
-	}
-	if err := new(fetchResponse).decode(payload, 1); !errors.Is(err, errMissingRecord) {
-		t.Errorf("without gaps: %v", err)
 	}
 }

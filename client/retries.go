@@ -84,9 +84,6 @@ func sendRetriesLocally(
 ) (r protocol.RetriesResult, err error) {
 	m.TopicID = uint32(t.ID)
 	result, err := c.link.Call(ctx, m.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeUnknownOp) {
-		return r, fmt.Errorf("%w: it cannot list, retry or dead-letter waiting messages", ErrBrokerTooOld)
-	}
 	if err == nil {
 		err = r.Decode(result)
 	}

@@ -121,7 +121,7 @@ func TestClient_SurvivesABrokerThatSendsNonsense(t *testing.T) {
 			nonsense := 0
 			b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 				switch op {
-				case protocol.OpPub, protocol.OpAck, protocol.OpControlAck, protocol.OpCredit:
+				case protocol.OpPub, protocol.OpPubBatch, protocol.OpAck, protocol.OpAckRanges, protocol.OpControlAck, protocol.OpCredit:
 				default:
 					return nil, false, false
 				}

@@ -217,8 +217,8 @@ func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (pr
 	switch {
 	case err == nil:
 		err = result.Decode(payload)
-	case errors.Is(err, protocol.CodeUnknownOp), errors.Is(err, protocol.CodeFeatureNotEnabled):
-		err = nil // this broker cannot have routes
+	case errors.Is(err, protocol.CodeFeatureNotEnabled):
+		err = nil // the broker can have no routes until it is finalized
 	}
 	return result, err
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -31,7 +32,8 @@ func listRunningLocally(
 	ctx context.Context, c *Client, t Topic, m protocol.Retries,
 ) (r protocol.RunningResult, err error) {
 	m.TopicID = uint32(t.ID)
-	result, err := c.link.CallPooled(ctx, requestRequiringFeatureJobs(m.AppendFrame(nil)))
+	frame := func(*link.Conn) ([]byte, error) { return m.AppendFrame(nil), nil }
+	result, err := c.link.CallPooled(ctx, link.Request{BuildFrame: frame})
 	if err == nil {
 		err = r.Decode(result)
 	}

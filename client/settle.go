@@ -31,7 +31,7 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 	mb := m.assignedPartition.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if !mb.acks.supportsLeaseDetach || !m.Active() {
+	if !m.Active() {
 		return
 	}
 	if mb.sub.connected {
@@ -40,9 +40,7 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 		mb.credit.returnOwedCredit()
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
-	// Also mark the request as a release. If it has to be repeated at a broker without DETACH, the message is then
-	// given back to the group without using up an attempt.
-	a := ackRequest{msg: m, op: protocol.OpNack, isRelease: true, waiter: make(chan error, 1)}
+	a := ackRequest{msg: m, op: protocol.OpNack, waiter: make(chan error, 1)}
 	a.details = &nackDetails{leaseToDetach: &detachedLease{leftMs, token}}
 	b.trackResponse(a.waiter, mb.finishLocked(a))
 }

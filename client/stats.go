@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 
@@ -10,16 +9,12 @@ import (
 )
 
 // ShareStats returns statistics of the Client's own replica group, as JSON in the form of the admin port's /stats. It
-// is for tools, which call it on each ShareClient; applications use package client/admin. The error is ErrBrokerTooOld
-// if the broker predates the request.
+// is for tools, which call it on each ShareClient; applications use package client/admin.
 func (c *Client) ShareStats(ctx context.Context, q protocol.Stats) ([]byte, error) {
 	if max(len(q.Topic), len(q.Group), len(q.AfterTopic), len(q.AfterGroup)) > math.MaxUint8 {
 		return nil, fmt.Errorf("statistics: a name is longer than %d bytes: %w", math.MaxUint8, ErrInvalidTopic)
 	}
 	result, err := c.link.Call(ctx, q.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeUnknownOp) || (q.List != 0 && errors.Is(err, protocol.CodeMalformedPayload)) {
-		err = ErrBrokerTooOld
-	}
 	if err != nil {
 		return nil, fmt.Errorf("statistics: %w", err)
 	}

@@ -19,7 +19,6 @@ type subscription struct {
 	membershipEpoch, assignmentEpoch uint32
 
 	connected             bool
-	supportsLeases        bool // the connection has protocol.FeatureLeases
 	closing               bool // the member wants no more messages
 	leaveSent             bool // nothing may follow LEAVE on this connection
 	leftForHungHandler    bool // LEAVE was sent because a handler hangs
@@ -27,15 +26,15 @@ type subscription struct {
 }
 
 // onJoined resets the subscription for a new connection, on which SUB has succeeded.
-func (s *subscription) onJoined(r *protocol.SubResult, leases bool) {
+func (s *subscription) onJoined(r *protocol.SubResult) {
 	if s.acks.hasPending() {
 		panic("client: an ACK has outlived its connection")
 	}
 	s.outbox.Reset()
 	s.id, s.acks.subID, s.memberID = r.SubscriptionID, r.SubscriptionID, r.MemberID
 	s.membershipEpoch, s.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
-	s.connected, s.supportsLeases, s.leaveSent, s.leftForHungHandler, s.pendingHeartbeatCount =
-		true, leases, false, false, 0
+	s.connected, s.leaveSent, s.leftForHungHandler, s.pendingHeartbeatCount = true, false, false, 0
+	s.acks.isLeaderless = false
 }
 
 func (s *subscription) sendLeave() {

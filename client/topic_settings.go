@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -17,9 +16,6 @@ func (c *Client) TopicSettings(ctx context.Context, name string) ([]byte, error)
 	if err == nil {
 		request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
 		payload, err = c.link.Call(ctx, request.AppendFrame(nil))
-	}
-	if errors.Is(err, protocol.CodeMalformedPayload) {
-		err = ErrBrokerTooOld
 	}
 	if err == nil {
 		err = result.Decode(payload)

@@ -19,15 +19,15 @@ func TestSessions_EndWhenTheirTopicIsAnotherOne(t *testing.T) {
 			orders.name = "payments"
 			b.topics = map[string]*fakeTopic{"payments": orders}
 		},
-		"it has more partitions": func(_ *fakeBroker, orders *fakeTopic) {
-			orders.partitions = append(orders.partitions, orders.partitions[0])
+		"it has fewer partitions": func(_ *fakeBroker, orders *fakeTopic) {
+			orders.partitions = orders.partitions[:1]
 		},
 	}
 	for name, change := range exchange {
 		t.Run(name, func(t *testing.T) {
 			b := newFakeBroker(t)
-			orders := b.addTopic("orders", 1)
-			p := newTestProducer(t, b, "orders", ProducerOptions{})
+			orders := b.addTopic("orders", 2)
+			p := newTestProducer(t, b, "orders", ProducerOptions{Route: func([]byte, uint16) uint16 { return 0 }})
 			k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
 			if _, err := p.Send(testContext(t), Record{Value: []byte("a")}); err != nil {
 				t.Fatal(err)

@@ -75,8 +75,8 @@ type GroupTrace struct {
 // Trace reports the state of one message in each consumer group of its topic, all at the same moment. In a cluster it
 // needs the leader.
 //
-// The error is ErrNoSuchMessage for a sequence beyond the end of the partition or in a gap of an import,
-// ErrUnknownGroup if the group does not exist, and ErrBrokerTooOld if the broker cannot trace.
+// The error is ErrNoSuchMessage for a sequence beyond the end of the partition or in a gap of an import, and
+// ErrUnknownGroup if the group does not exist.
 func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequence uint64, opts TraceOptions) (MessageTrace, error) {
 	r, err := c.trace(ctx, topic, &protocol.Trace{Incarnation: protocol.UnknownIncarnation, Partition: partition, Sequence: sequence, Group: []byte(opts.Group)})
 	if err != nil {
@@ -144,13 +144,8 @@ func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, fir
 	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {
 		return r, err
 	}
-	result, err := c.link.CallWithFeatures(ctx, func(offered protocol.Features) []byte {
-		m.Cause, m.Errors = offered.Has(protocol.FeatureGaps), offered.Has(protocol.FeatureNackDetails)
-		return m.AppendFrame(nil)
-	})
-	if errors.Is(err, protocol.CodeUnknownOp) {
-		return r, fmt.Errorf("%w: it cannot trace messages", ErrBrokerTooOld)
-	}
+	m.Cause, m.Errors = true, true
+	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownMessage) {
 		return r, fmt.Errorf("%w: %w", ErrNoSuchMessage, err)
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 
@@ -29,8 +28,7 @@ type Leadership struct {
 // waits for the records that Kafka share consumers hold in work queues with order per key.
 //
 // The error is ErrTransferRefused if the node is unknown, down, not a voter, far behind or out of disk space, or if the
-// broker is standalone. It is ErrBrokerTooOld if the leader cannot transfer. After any other error the transfer may
-// still have happened.
+// broker is standalone. After any other error the transfer may still have happened.
 func (c *Client) TransferLeader(ctx context.Context, nodeID int) (Leadership, error) {
 	if nodeID < 0 || nodeID >= math.MaxUint16 {
 		return Leadership{}, fmt.Errorf("transfer leadership: node id %d is not between 0 and %d", nodeID, math.MaxUint16-1)
@@ -40,9 +38,6 @@ func (c *Client) TransferLeader(ctx context.Context, nodeID int) (Leadership, er
 	// responds.
 	for resigned := 0; resigned < maxResignations; resigned++ {
 		payload, err := c.link.Call(ctx, request)
-		if errors.Is(err, protocol.CodeUnknownOp) {
-			err = fmt.Errorf("%w: it cannot transfer leadership; stopping the leader also hands over", ErrBrokerTooOld)
-		}
 		var result protocol.TransferResult
 		if err == nil {
 			err = result.Decode(payload)

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-var txAddr = client.StartExampleTxBroker()
+var txAddr = client.StartExampleBatchBroker()
 
 // Publish a message if and only if some local work commits. The map stands in for a database table; examples/orders in the repository uses SQL.
 func ExampleTxProducer() {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"strconv"
@@ -89,9 +88,6 @@ func (c *Client) listTxs(ctx context.Context, topicID uint32, group string, yiel
 	for {
 		var page protocol.TxListResult
 		payload, err := c.link.Call(ctx, request.AppendFrame(nil))
-		if errors.Is(err, protocol.CodeUnknownOp) {
-			return errTransactionsUnsupported
-		}
 		if err == nil {
 			err = page.Decode(payload)
 		}

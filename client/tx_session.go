@@ -22,8 +22,6 @@ const (
 	txListenRepeatTicks = 10
 )
 
-var errTransactionsUnsupported = fmt.Errorf("%w: it has no transactional messages", ErrBrokerTooOld)
-
 // txCall is a request in flight. Every request is idempotent, so it is simply sent again on the next connection.
 type txCall struct {
 	op    protocol.Op
@@ -119,12 +117,11 @@ type txSession struct {
 	incarnation uint64
 	callSlots   chan struct{} // one element for each application call in pendingCalls
 
-	mu                      sync.Mutex
-	outbox                  link.Outbox
-	connected               bool
-	supportsUndecidedReport bool                     // the connection has protocol.FeatureTxAnswers
-	pendingCalls            container.Deque[*txCall] // calls without a response, in the order of sending
-	idleTicks               int
+	mu           sync.Mutex
+	outbox       link.Outbox
+	connected    bool
+	pendingCalls container.Deque[*txCall] // calls without a response, in the order of sending
+	idleTicks    int
 	// lastErr is why the last attempt to connect failed, and err is why the session ended.
 	lastErr, err error
 }
@@ -282,16 +279,16 @@ func (s *txSession) isConnected() bool {
 
 func (s *txSession) listenForChecks() {
 	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.producerGroupBytes,
-		Answers: s.supportsUndecidedReport}
+		Answers: true}
 	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), fireAndForget: true})
 }
 
-// reportUndecided tells the broker that a check ended without a decision, if the broker supports that. Such a broker
-// counts a check toward MaxChecks only when it gets this report.
+// reportUndecided tells the broker that a check ended without a decision. Only then does the broker count the check
+// toward MaxChecks.
 func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.connected && s.supportsUndecidedReport {
+	if s.connected {
 		m := protocol.TxEnd{
 			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID,
 			Group: s.producerGroupBytes,
@@ -328,7 +325,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	s.outbox.Reset()
 	written := s.outbox.StartWriter(l)
 	s.dropAbandonedCalls()
-	s.connected, s.supportsUndecidedReport = true, l.BrokerInfo.Features.Has(protocol.FeatureTxAnswers)
+	s.connected = true
 	for i := range s.pendingCalls.Len() {
 		s.write(*s.pendingCalls.At(i))
 	}
@@ -354,20 +351,17 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	return progress, err
 }
 
-// bindTopic checks that a new connection supports transactions, and reaches the same topic as before.
+// bindTopic checks that a new connection reaches the same topic as before, at a broker that has enabled transactions.
 func (s *txSession) bindTopic(l *link.Conn) error {
 	if !l.BrokerInfo.Features.Has(protocol.FeatureTransactions) {
 		if err := l.CheckLeader(); err != nil {
-			return err // try the leader, which during an upgrade may support transactions already
-		}
-		if !l.IsProtocolV2 {
-			return errTransactionsUnsupported
+			return err // try the leader, which may have been finalized already
 		}
 		return fmt.Errorf("transactions need feature level 2; upgrade every node, "+
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
 	first := !s.binding.hasIncarnation
-	if err := s.partitionCount.bindTopic(s.connClient, l, s.topic, &s.binding, false); err != nil {
+	if err := s.partitionCount.bindTopic(s.connClient, l, s.topic, &s.binding); err != nil {
 		return err
 	}
 	if first {
@@ -381,7 +375,7 @@ func (s *txSession) bindTopic(l *link.Conn) error {
 
 func (s *txSession) keepAlive(l *link.Conn) {
 	s.mu.Lock()
-	if query := s.partitionCount.pollRequestIfDue(l, s.topic.ID, &s.binding); query != nil {
+	if query := s.partitionCount.pollRequestIfDue(s.topic.ID, &s.binding); query != nil {
 		s.outbox.Send(query)
 	}
 	s.idleTicks++
@@ -456,7 +450,7 @@ func (s *txSession) OnDown(err error) error {
 	s.dropAbandonedCalls()
 	var refusal *Error
 	switch {
-	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld):
+	case errors.Is(err, ErrUnknownTopic):
 		return err
 	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bindTopic
 		return err

@@ -35,17 +35,17 @@ func TestTxProducer_RetriesWithTheSameToken(t *testing.T) {
 	b := newTxBroker(t)
 	p := mustTxProducer(t, b, TxProducerOptions{})
 	b.inspect(func() {
-		b.v2.tx.refusals = []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeStaleLeaderEpoch, protocol.CodeReadOnlyDegraded}
+		b.tx.refusals = []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeStaleLeaderEpoch, protocol.CodeReadOnlyDegraded}
 	})
 	h, err := p.Prepare(t.Context(), Record{Value: []byte("v")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	b.inspect(func() {
-		if sent := b.v2.tx.prepares; len(sent) != 4 || sent[0].Token != h.ID.Token() || sent[3].Token != h.ID.Token() {
+		if sent := b.tx.prepares; len(sent) != 4 || sent[0].Token != h.ID.Token() || sent[3].Token != h.ID.Token() {
 			t.Errorf("the broker got %+v", sent)
 		}
-		b.v2.tx.refusals = []protocol.ErrorCode{ErrTxRolledBack}
+		b.tx.refusals = []protocol.ErrorCode{ErrTxRolledBack}
 	})
 	if _, err := p.Commit(t.Context(), h); !errors.Is(err, ErrTxRolledBack) {
 		t.Errorf("a final refusal: error %v", err)
@@ -65,7 +65,7 @@ func TestTxProducer_DeliverAtBecomesADelay(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.inspect(func() {
-		if delay := time.Duration(b.v2.tx.prepares[0].DelayMs) * time.Millisecond; delay < time.Until(at) || delay > time.Hour {
+		if delay := time.Duration(b.tx.prepares[0].DelayMs) * time.Millisecond; delay < time.Until(at) || delay > time.Hour {
 			t.Errorf("a message that is due in an hour has a delay of %v", delay)
 		}
 	})
@@ -94,13 +94,9 @@ func TestTxProducer_RefusesBeforeSending(t *testing.T) {
 	if _, err := openTxProducer(t, b, TxProducerOptions{CheckAfter: time.Millisecond}); err == nil || !strings.Contains(err.Error(), "CheckAfter") {
 		t.Errorf("a bad option: error %v", err)
 	}
-	b.inspect(func() { b.v2.Features &^= protocol.FeatureTransactions })
+	b.inspect(func() { b.Features &^= protocol.FeatureTransactions })
 	if _, err := openTxProducer(t, b, TxProducerOptions{}); !errors.Is(err, protocol.CodeFeatureNotEnabled) {
 		t.Errorf("before finalizing: error %v", err)
-	}
-	b.inspect(func() { b.v2 = nil })
-	if _, err := openTxProducer(t, b, TxProducerOptions{}); !errors.Is(err, ErrBrokerTooOld) {
-		t.Errorf("on the first release: error %v", err)
 	}
 }
 
@@ -140,10 +136,14 @@ func TestTxProducer_OnlyAClearAnswerDecides(t *testing.T) {
 		defer q.mu.Unlock()
 		return len(q.activeIDs)
 	})
+	eventually(t, b, "every check has its answer", func() bool { return len(b.tx.outcomes) == len(handles) })
 	checker.Close()
 	b.inspect(func() {
-		if want := (map[protocol.TxID]TxDecision{handles["commit"].ID: TxCommit, handles["rollback"].ID: TxRollback}); !maps.Equal(b.v2.tx.outcomes, want) {
-			t.Errorf("decisions %v, want %v", b.v2.tx.outcomes, want)
+		if want := (map[protocol.TxID]TxDecision{
+			handles["commit"].ID: TxCommit, handles["rollback"].ID: TxRollback,
+			handles["error"].ID: TxUndecided, handles["panic"].ID: TxUndecided, handles["undecided"].ID: TxUndecided,
+		}); !maps.Equal(b.tx.outcomes, want) {
+			t.Errorf("decisions %v, want %v", b.tx.outcomes, want)
 		}
 	})
 }
@@ -172,7 +172,7 @@ func TestTxProducer_AGatewayReportsOnlyTheRefusalOfAFirstAttempt(t *testing.T) {
 		t.Fatal(err)
 	}
 	prepare := func(refusals ...protocol.ErrorCode) error {
-		b.inspect(func() { b.v2.tx.refusals = refusals })
+		b.inspect(func() { b.tx.refusals = refusals })
 		_, err := p.Prepare(t.Context(), Record{})
 		return err
 	}

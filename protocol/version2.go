@@ -69,6 +69,11 @@ const (
 	FeatureGrowth                             // PARTITIONS
 )
 
+// BaseFeatures are offered by every broker of release 0.9.0 or later, however it is deployed.
+const BaseFeatures = FeatureDeliver | FeatureFetch | FeatureQuery | FeatureRoutes | FeatureBackup | FeatureLeases |
+	FeatureTxAnswers | FeatureDefinitions | FeatureGrowth | FeatureGaps | FeatureNackDetails | FeatureIdentify |
+	FeatureResume | FeatureRetries | FeatureKafkaLink | FeatureSettle | FeatureJobs | FeatureJobLists
+
 // Has reports whether f includes all of want.
 func (f Features) Has(want Features) bool { return f&want == want }
 

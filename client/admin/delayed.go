@@ -57,8 +57,8 @@ type DelayedPage struct {
 // Delayed lists the messages of a consumer group that are not due yet. It leaves out those that are cancelled, and
 // those that the group has skipped or will filter out. Client.Cancel takes a message's position and id.
 //
-// It needs the consume grant, and the grant to describe the group. The error is client.ErrBrokerTooOld up to release
-// 0.6.0. After an error, the page has the messages that were listed before it.
+// It needs the consume grant, and the grant to describe the group. After an error, the page has the messages that were
+// listed before it.
 func (a *Client) Delayed(ctx context.Context, topic, group string, opts DelayedOptions) (page DelayedPage, err error) {
 	if err := opts.validate(group); err != nil {
 		return page, fmt.Errorf("list delayed messages: %w", err)

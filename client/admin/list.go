@@ -41,8 +41,7 @@ type Group struct {
 	InFlight, Waiting, Delayed uint64
 }
 
-// Topics lists the topics that the user may describe, ordered by name. That includes dead-letter topics. The error is
-// client.ErrBrokerTooOld if the broker cannot list.
+// Topics lists the topics that the user may describe, ordered by name. That includes dead-letter topics.
 //
 // If a replica group of a spread topic does not respond within 5 s, the figures lack its part. Topics then returns the
 // list together with a *client.ShareError.

@@ -67,30 +67,23 @@ func (s session) checkAdoption(
 }
 
 // reviewUsers names the clients of a topic, and refuses an adoption that would harm some permanently, unless it is
-// forced. users is nil if the home cannot tell.
+// forced.
 func (a *app) reviewUsers(users *kafkahome.TopicUsers, e extension) error {
-	refuse := func(harm, remedy string) error {
-		if !e.force {
-			return exit.Refusedf("topic %q was not adopted: %s; %s, or add --force", e.topic, harm, remedy)
-		}
-		a.note("warning: %s", harm)
-		return nil
-	}
-	if users == nil {
-		return refuse("the home runs 0.5.0, which cannot check the topic or name its transactional producers "+
-			"beforehand, and whose Kafka groups may skip messages in the new partitions", "upgrade it")
-	}
 	if users.Groups.Total > 0 {
 		a.note("these Kafka groups start at offset 0 in the new partitions: %s", users.Groups)
 	}
 	if users.Connections.Total > 0 {
-		a.note("warning: of these native connections, Go clients and commands of 0.5.0 or older need a restart, and "+
-			"JavaScript clients cannot use a spread topic: %s", users.Connections)
+		a.note("warning: of these native connections, JavaScript clients cannot use a spread topic: %s", users.Connections)
 	}
-	if users.TransactionalIDs.Total > 0 {
-		return refuse(fmt.Sprintf("transactions cannot write to a spread topic, and these transactional ids have "+
-			"written to this one: %s", users.TransactionalIDs), "keep the topic plain")
+	if users.TransactionalIDs.Total == 0 {
+		return nil
 	}
+	harm := fmt.Sprintf("transactions cannot write to a spread topic, and these transactional ids have written to "+
+		"this one: %s", users.TransactionalIDs)
+	if !e.force {
+		return exit.Refusedf("topic %q was not adopted: %s; keep the topic plain, or add --force", e.topic, harm)
+	}
+	a.note("warning: %s", harm)
 	return nil
 }
 

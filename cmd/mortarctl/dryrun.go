@@ -87,11 +87,9 @@ func (s session) previewHome(ctx context.Context, name string) error {
 	case len(change) == 0:
 		return printRow(s.app, resultRow{"unchanged"})
 	case status.Join == nil:
-		s.note("warning: replica group %q runs 0.5.0, so check yourself that all its nodes are up, with their Kafka "+
-			"listeners", name)
+		return exit.Refusedf("replica group %q did not check its nodes: upgrade it to 0.9.0 or later", name)
 	case status.Join.Problem != "": // the command itself would time out
-		return exit.Unreachablef("replica group %q is not ready, or is only partly upgraded from 0.5.0: %s",
-			name, status.Join.Problem)
+		return exit.Unreachablef("replica group %q is not ready: %s", name, status.Join.Problem)
 	}
 	after := r.WithKafka(change)
 	s.noteHidden(after.HiddenFromKafka())

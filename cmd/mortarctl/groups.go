@@ -152,7 +152,7 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 	}
 	g.ClusterID = conn.ClusterID()
 	if g.ClusterID == (control.ClusterID{}) {
-		return g, nil, exit.Refusedf("the brokers at %s cannot hold spread topics yet; upgrade them and run 'mortarmq cluster finalize'", server)
+		return g, nil, exit.Refusedf("the brokers at %s cannot hold spread topics yet; run 'mortarmq cluster finalize'", server)
 	}
 	stored, err := conn.StoredShares(ctx)
 	if err != nil {

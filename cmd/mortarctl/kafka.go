@@ -24,7 +24,7 @@ func (a *app) groupsSetHome() *cobra.Command {
 it is, and coordinates all Kafka groups and transactions. Kafka clients then also see the spread topics
 whose first share it holds; any others are named on standard error. The home cannot be changed.
 
-It needs feature level 5, every node with its Kafka listener and, if clients log in, home_token_file.
+It needs every node with its Kafka listener and, if clients log in, home_token_file.
 
 Columns: result (set, unchanged or would_set).`,
 		Example: `  mortarctl groups set-home g1 --dry-run
@@ -60,7 +60,7 @@ func (a *app) groupsJoinKafka() *cobra.Command {
 lead the partitions of spread topics that it holds. Kafka clients no longer see its plain topics or its
 Kafka groups. It leaves with 'groups remove'.
 
-It needs feature level 5, every node with its Kafka listener, and the home's logins and home_token_file.
+It needs every node with its Kafka listener, and the home's logins and home_token_file.
 
 Columns: result (joined or existed).`,
 		Example: `  mortarctl groups join-kafka g2`,

@@ -89,10 +89,9 @@ func TestAdoption_NeedsForceIfItMayEndTransactions(t *testing.T) {
 		refused bool
 		text    string
 	}{
-		{nil, true, "the home runs 0.5.0"},
 		{&kafkahome.TopicUsers{TransactionalIDs: many}, true, `"pay" and 3 more`},
 		{&kafkahome.TopicUsers{Groups: many}, false, "start at offset 0"},
-		{&kafkahome.TopicUsers{Connections: many}, false, "need a restart"},
+		{&kafkahome.TopicUsers{Connections: many}, false, "JavaScript clients cannot use a spread topic"},
 	} {
 		for _, force := range []bool{false, true} {
 			var stderr strings.Builder

@@ -20,8 +20,8 @@ var adminAnswers = map[string]string{
 	"/topics": `[{"name":"events","partitions":1,"state":"deleting","created_epoch":9,"id":2},
 		{"name":"orders","partitions":12,"state":"active","created_epoch":3,"id":1,"durability":"quorum","unknown":true}]`,
 	"/groups": `[{"group":"billing","topic":"events","lag":0,"state":"empty"},
-		{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable","in_flight":2},{"group":"mail","topic":"orders","lag":5,"state":"stable"}]`,
-	"/groups?topic=orders": `[{"group":"billing","topic":"orders","lag":17,"state":"stable"}]`,
+		{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable","in_flight":2},{"group":"mail","topic":"orders","lag":5,"total_lag":5,"state":"stable"}]`,
+	"/groups?topic=orders": `[{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable"}]`,
 	"/groups?topic=none":   `[]`,
 	"/stats?group=mail&leader=required": `{"topics":[],"groups":[{"group":"mail","topic":"orders","state":"stable","lag":8,"members":[
 		{"member":1,"assignment_epoch":2,"ownership_epoch":3,"lag":4,"connected":true},{"member":5,"assignment_epoch":6,"ownership_epoch":7,"lag":8}]}]}`,
@@ -64,11 +64,11 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 	t.Setenv(invocation.EnvAdmin, startAdmin(t))
 	for _, c := range []struct{ args, tsv, json string }{
 		{"topics list", "events\t1\tdeleting\t9\norders\t12\tactive\t3\n",
-			`[{"name":"events","partitions":1,"state":"deleting","created_epoch":9},{"name":"orders","partitions":12,"state":"active","created_epoch":3}]`},
+			`[{"name":"events","partitions":1,"state":"deleting","created_epoch":9,"messages":0,"disk_bytes":0},{"name":"orders","partitions":12,"state":"active","created_epoch":3,"messages":0,"disk_bytes":0}]`},
 		{"groups list", "billing\tevents\t0\tempty\nbilling\torders\t17\tstable\nmail\torders\t5\tstable\n",
 			`[{"group":"billing","topic":"events","lag":0,"total_lag":0,"state":"empty"},` +
-				`{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable"},{"group":"mail","topic":"orders","lag":5,"state":"stable"}]`},
-		{"groups list --topic orders", "billing\torders\t17\tstable\n", `[{"group":"billing","topic":"orders","lag":17,"state":"stable"}]`},
+				`{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable"},{"group":"mail","topic":"orders","lag":5,"total_lag":5,"state":"stable"}]`},
+		{"groups list --topic orders", "billing\torders\t17\tstable\n", `[{"group":"billing","topic":"orders","lag":17,"total_lag":22,"state":"stable"}]`},
 		{"groups list --topic none", "", `[]`},
 		{"groups describe mail", "1\t2\t3\t4\n5\t6\t7\t8\n",
 			`[{"member":1,"assignment_epoch":2,"ownership_epoch":3,"lag":4,` + backlogJSON("stable", 2, 0, 0) +
@@ -90,7 +90,7 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 				"partition\t0\t1\t7\t4\npartition\t1\t0\t0\t0\ngroup\tbilling\tstable\t4\t1\n",
 			`{"name":"orders","id":1,"state":"active","partitions":2,"durability":"quorum","created_epoch":3,"produced":9,"bytes":90,` +
 				`"partition_stats":[{"partition":0,"first_seq":1,"last_seq":7,"depth":4},{"partition":1,"first_seq":0,"last_seq":0,"depth":0}],` +
-				`"groups":[{"group":"billing","state":"stable","lag":4,"total_lag":5,"members":1}]}`},
+				`"groups":[{"group":"billing","state":"stable","lag":4,"total_lag":5,"members":1}],"messages":0,"disk_bytes":0}`},
 		{"leader get", "0\t12\thealthy\n", `{"leader_id":0,"leader_epoch":12,"quorum_state":"healthy"}`},
 		{"broker status", "0\t3601\t14\tv0.1.0\n", `{"node_id":0,"uptime_s":3601,"connections":14,"version":"v0.1.0","io_backend":"pread","io_reason":"kernel too old"}`},
 	} {

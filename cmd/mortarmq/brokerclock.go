@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -61,9 +60,6 @@ Columns: result (accepted, unchanged or dry_run), step_ms, time (of the broker's
 
 func acceptClock(ctx context.Context, inv *invocation.Invocation, dryRun bool) (row clockRow, err error) {
 	err = admin.New(inv).Change(ctx, http.MethodPost, "/clock/accept", map[string]bool{"dry_run": dryRun}, &row)
-	if errors.Is(err, admin.ErrNotFound) {
-		err = exit.Refusedf("the broker predates this command; upgrade it, or wait an hour for it to adopt the clock")
-	}
 	return row, err
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 )
 
@@ -54,9 +53,6 @@ func eachLetter(ctx context.Context, inv *invocation.Invocation, group string, f
 		return exit.OrLocal(err)
 	}
 	err = dlq.Read(ctx, c, topic, from, inv.Timeout, each)
-	if errors.Is(err, client.ErrBrokerTooOld) {
-		err = messages.ReadThroughGroup(ctx, inv, c, topic, from, last, each)
-	}
 	if hidden := gaps.total(); err == nil && hidden > 0 {
 		inv.Note("%s", dlq.HiddenText(hidden))
 	}

@@ -91,7 +91,7 @@ func examineBroker(ctx context.Context, inv *invocation.Invocation) ([]doctor.Fi
 	} else if err != nil {
 		return []doctor.Finding{{
 			Check: "broker_memory", Status: doctor.Warning, Detail: err.Error(),
-			Remedy: "This needs a running broker of release 0.7.0 or later, and a token with admin on *.",
+			Remedy: "This needs a running broker, and a token with admin on *.",
 		}}, nil
 	}
 	return m.Findings(), nil

@@ -2,13 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -30,10 +28,6 @@ are reported on standard error. --json includes both.`,
 		RunE: cli.Action(func(ctx context.Context, _ []string) error {
 			var status feature.Status
 			_, err := admin.New(inv).FetchNewest(ctx, "/features", nil, &status)
-			if errors.Is(err, admin.ErrNotFound) {
-				return exit.Refusedf("the broker predates feature levels, so its data is at level %d; "+
-					"upgrade every node to use newer features", feature.Base)
-			}
 			if err != nil {
 				return err
 			}

@@ -15,7 +15,7 @@ type leaderRow struct {
 	LeaderID    int    `json:"leader_id"`
 	LeaderEpoch uint32 `json:"leader_epoch"`
 	QuorumState string `json:"quorum_state"`
-	// Nodes is the cluster's size: 1 for a standalone broker, 0 if the broker does not report it.
+	// Nodes is the cluster's size: 1 for a standalone broker.
 	Nodes int `json:"nodes,omitempty" column:"-"`
 }
 

@@ -3,13 +3,11 @@ package main
 import (
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -36,14 +34,11 @@ func (groupRow) WhenEmpty() string {
 // lagFigure is the lag of all partitions together. Unless it is known, n is a lower bound, and JSON omits it.
 type lagFigure struct{ figure }
 
-// totalLagOf works for the elements of /groups too, which have no partitions.
 func totalLagOf(g *admin.Group) lagFigure {
 	if g.IsKafka() {
 		return lagFigure{figure{g.Lag, len(g.Unreachable) == 0 && !g.StartUnknown}}
 	}
-	// A broker before 0.5.0 reports no total, which therefore reads as less than the largest partition's lag.
-	total := max(g.TotalLag, totalLag(g))
-	return lagFigure{figure{max(total, g.Lag), total >= g.Lag}}
+	return lagFigure{figure{g.TotalLag, true}}
 }
 
 func (f lagFigure) IsZero() bool { return !f.known }
@@ -80,14 +75,11 @@ and the reason if a group is not moving or is late.`,
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
 		list, err := admin.New(inv).Groups(ctx, topic)
-		noTotal := func(g admin.Group) bool { return !g.IsKafka() && !totalLagOf(&g).known }
 		switch {
 		case errors.Is(err, admin.ErrNotFound):
 			return invocation.NoTopic(topic)
 		case err != nil:
 			return err
-		case total && slices.ContainsFunc(list.Rows, noTotal):
-			return exit.Refusedf("the broker is too old for --total-lag: upgrade it, or use 'mortarmq groups describe'")
 		}
 		for i := range list.Rows { // the home may not hear from a replica group that this command reaches
 			if g := &list.Rows[i]; g.IsKafka() {

@@ -145,7 +145,7 @@ func groupsRetry(inv *invocation.Invocation) *cobra.Command {
 		Long: `End the wait of failed messages, so that the consumer group gets them at once, in their key's order.
 They keep their count of failed attempts. Messages that a consumer has at the moment are left alone.
 
-It needs the admin grant for the topic, and feature level 5. Broadcast groups are refused.
+It needs the admin grant for the topic. Broadcast groups are refused.
 
 Columns: result (retried or dry_run), messages, in_flight (failed messages that were left alone).`,
 		Example: `  mortarmq groups retry billing --topic orders --partition 3 --sequence 1234
@@ -177,7 +177,7 @@ Messages that a consumer has at the moment are left alone. --force takes one suc
 does not stop its handler, which may still be running when the next message of its key starts.
 
 With --all, the command asks for confirmation if standard input is a terminal, unless --yes is given. It
-needs the admin grant for the topic, and feature level 5. Broadcast groups are refused.
+needs the admin grant for the topic. Broadcast groups are refused.
 
 Columns: result (dead_lettered or dry_run), messages, in_flight (failed messages that were left alone).
 JSON adds taken if --force took the message from a consumer.`,

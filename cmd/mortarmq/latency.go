@@ -25,7 +25,7 @@ each node's figures, the cause and its remedy. It sends no messages. One node in
 that node asks the others. For a spread topic it covers that node's replica group.
 
 The cause is none, cpu, disk, follower, network, overload or unknown. cpu covers quotas, other programs, steal
-time and a frozen process. A node that is down or runs an older release is listed as missing. The exit code is 0
+time and a frozen process. A node that is down is listed as missing. The exit code is 0
 whatever the cause. The text is for people; scripts use --json.
 
 With disk or follower, the report names the broker's own background work if the slow flushes coincide with it:

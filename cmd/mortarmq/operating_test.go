@@ -18,7 +18,7 @@ func startNode(t *testing.T, id string, probe func(http.ResponseWriter, *http.Re
 	return serveAdmin(t, func(w http.ResponseWriter, r *http.Request) {
 		body, known := map[string]string{
 			"/broker": `{"node_id":` + id + `,"healthy":true}`, "/leader": `{"leader_id":0,"nodes":3}`,
-			"/healthz": `{"healthy":true}`, "/metrics?scope=totals": "of node " + id,
+			"/healthz": `{"healthy":true}`, "/readyz": `{"ready":true}`, "/nodes": `[]`, "/metrics?scope=totals": "of node " + id,
 		}[r.URL.RequestURI()]
 		switch {
 		case probe != nil && probe(w, r):
@@ -43,9 +43,9 @@ func readyAfter(n int64, asked *atomic.Int64) func(http.ResponseWriter, *http.Re
 func TestClusterStatus_WaitsForEveryNode(t *testing.T) {
 	t.Parallel()
 	var first, second atomic.Int64
-	withoutReadyz := startNode(t, "2", nil)
+	third := startNode(t, "2", nil)
 	nodes := startNode(t, "0", readyAfter(0, &first)) + "," + startNode(t, "1", readyAfter(2, &second))
-	r := mortarmq(t, "", "cluster", "status", "--wait", "--timeout", "1m", "--admin", nodes+","+withoutReadyz)
+	r := mortarmq(t, "", "cluster", "status", "--wait", "--timeout", "1m", "--admin", nodes+","+third)
 	if r.code != exit.OK || strings.Count(r.stdout, "\thealthy\t") != 3 || second.Load() < 3 {
 		t.Errorf("after %d probes: %+v", second.Load(), r)
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"encoding/json"
-	"slices"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
@@ -11,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// figure is a number that older brokers do not report. Unless it is known, tables show "-" and JSON omits it.
+// figure is a number that may be unknown. Tables then show "-".
 type figure struct {
 	n     uint64
 	known bool
@@ -26,24 +25,10 @@ func (f figure) String() string {
 	return strconv.FormatUint(f.n, 10)
 }
 
-// byteFigure is a figure that tables show with a unit.
-type byteFigure struct{ figure }
+// byteCount is a size that tables show with a unit.
+type byteCount uint64
 
-func (f byteFigure) String() string {
-	if !f.known {
-		return ""
-	}
-	return cli.Bytes(f.n)
-}
-
-// sizeOf returns a topic's message count and its bytes on disk. reported is false if the broker is known to lack them.
-func sizeOf(t *stat.Topic, reported bool) (figure, byteFigure) {
-	stores := slices.ContainsFunc(t.PartitionStats, func(p stat.Partition) bool { return p.Stored() > 0 })
-	if !reported || (stores && t.Messages == 0 && t.DiskBytes == 0) {
-		return figure{}, byteFigure{}
-	}
-	return figure{t.Messages, true}, byteFigure{figure{t.DiskBytes, true}}
-}
+func (n byteCount) String() string { return cli.Bytes(uint64(n)) }
 
 // topicOrder returns the comparison for a value of --sort. Topics that it calls equal stay in the order of their names.
 func topicOrder(by string) (func(a, b stat.Topic) int, error) {

@@ -32,7 +32,6 @@ func TestSizesAndNames_AppearOnATerminalAndInJSONButNotInPipes(t *testing.T) {
 		{"topics list", sized, "CREATED EPOCH MESSAGES SIZE a 1 active 1 0 0 B b 2 active 1 7 3.0 MiB",
 			"a\t1\tactive\t1\nb\t2\tactive\t1\n", sized},
 		{"topics list --sort size", sized, "SIZE b 2", "b\t2\tactive\t1\na\t1\tactive\t1\n", `[{"name":"b"`},
-		{"topics list", `[{` + a + `}]`, "SIZE a 1 active 1 - -", "a\t1\tactive\t1\n", `[{` + a + `}]`},
 		{"topics describe b", `{"topics":[{` + b + `,"messages":7,"disk_bytes":2048}]}`, "messages 7 size 2.0 KiB",
 			"name\tb\nid\t0\nstate\tactive\npartitions\t2\ndurability\t\ncreated_epoch\t1\n",
 			`"messages":7,"disk_bytes":2048}`},
@@ -54,8 +53,6 @@ func TestSizesAndNames_AppearOnATerminalAndInJSONButNotInPipes(t *testing.T) {
 		}
 	}
 	mortarmq(t, "", "topics", "list", "--sort", "age").want(t, exit.Usage, "")
-	old := adminServing(t, func(*http.Request) string { return `[{` + a + `}]` })
-	mortarmq(t, "", "topics", "list", "--sort", "size", "--admin", old).want(t, exit.Refused, "")
 }
 
 func TestConnections_ListsAllPagesAndOutlastsAnUnreachableNode(t *testing.T) {

@@ -43,8 +43,8 @@ type topicRow struct {
 	// Placement is set for a spread topic.
 	Placement []stat.Share `json:"placement,omitempty" column:"-"`
 
-	Messages  figure     `json:"messages,omitzero" column:"terminal"`
-	DiskBytes byteFigure `json:"disk_bytes,omitzero" column:"terminal" header:"SIZE"`
+	Messages  uint64    `json:"messages" column:"terminal"`
+	DiskBytes byteCount `json:"disk_bytes" column:"terminal" header:"SIZE"`
 }
 
 func (topicRow) WhenEmpty() string { return "no topics; create one with 'mortarmq topics create NAME'" }
@@ -186,17 +186,10 @@ and the size of one copy on disk (disk_bytes).`,
 		if err != nil {
 			return err
 		}
-		if *sortBy != "name" && slices.ContainsFunc(list.Rows, func(t stat.Topic) bool {
-			messages, _ := sizeOf(&t, !list.Unsized)
-			return !messages.known
-		}) {
-			return exit.Refusedf("the broker does not report sizes: upgrade it, or leave out --sort")
-		}
 		slices.SortStableFunc(list.Rows, order)
 		return admin.PrintListing(inv, list, func(t *stat.Topic) topicRow {
-			messages, size := sizeOf(t, !list.Unsized)
 			return topicRow{Name: t.Name, Partitions: t.Partitions, State: t.State, CreatedEpoch: t.CreatedEpoch,
-				Placement: t.Placement, Messages: messages, DiskBytes: size}
+				Placement: t.Placement, Messages: t.Messages, DiskBytes: byteCount(t.DiskBytes)}
 		})
 	})
 	return c

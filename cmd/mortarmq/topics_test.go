@@ -65,7 +65,7 @@ func (b *topicBroker) serve(nc net.Conn) {
 		if _, err := io.ReadFull(r, frame); err != nil {
 			return
 		}
-		op, payload, _, err := protocol.ParseFrame(frame)
+		op, payload, _, err := protocol.ParseFrameV2(frame)
 		if err != nil {
 			return
 		}
@@ -91,7 +91,7 @@ func (b *topicBroker) answer(op protocol.Op, payload []byte) ([]byte, error) {
 		if string(c.Token) != b.token {
 			return nil, protocol.CodeAuthFailed
 		}
-		return protocol.AppendOKEmpty(nil, op), nil
+		return (&protocol.ConnectResult{Features: protocol.BaseFeatures}).AppendOK(nil), nil
 	case protocol.OpDeclare:
 		return b.declare(payload)
 	default:

@@ -46,9 +46,9 @@ type topicDetail struct {
 	Lagging     []stat.Lagging     `json:"lagging,omitempty"`
 	Groups      []topicGroup       `json:"groups"`
 
-	Messages  figure     `json:"messages,omitzero"`
-	DiskBytes byteFigure `json:"disk_bytes,omitzero"`
-	DedupIDs  uint64     `json:"dedup_ids,omitempty"`
+	Messages  uint64    `json:"messages"`
+	DiskBytes byteCount `json:"disk_bytes"`
+	DedupIDs  uint64    `json:"dedup_ids,omitempty"`
 }
 
 func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
@@ -60,7 +60,7 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
 		DedupIDs: t.DedupIDs, KeyHash: t.KeyHash,
 	}
-	d.Messages, d.DiskBytes = sizeOf(t, true)
+	d.Messages, d.DiskBytes = t.Messages, byteCount(t.DiskBytes)
 	for _, p := range t.PartitionStats {
 		d.Partitions = append(d.Partitions, partitionStats(p))
 	}

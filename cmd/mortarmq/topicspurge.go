@@ -143,8 +143,8 @@ func (s purgeScope) heldBack(ctx context.Context, inv *invocation.Invocation, c 
 	ctx, cancel := inv.RequestContext(ctx)
 	defer cancel()
 	limits, err := purgeLimits(ctx, c, t)
-	if errors.Is(err, client.ErrBrokerTooOld) || errors.Is(err, protocol.CodeSpreadTopic) {
-		return 0, nil // neither has Kafka transactions
+	if errors.Is(err, protocol.CodeSpreadTopic) {
+		return 0, nil // it has no Kafka transactions
 	}
 	for p, limit := range limits {
 		if int(p) >= len(t.PartitionStats) {
@@ -166,17 +166,5 @@ func purgeLimits(ctx context.Context, c *client.Client, t *stat.Topic) (map[uint
 		limits[p] = client.PurgeAll
 	}
 	result, err := c.PurgeBefore(ctx, t.Name, limits, client.PurgeOptions{DryRun: true})
-	if t.Compaction == nil || !errors.Is(err, protocol.CodeInvalidTopic) {
-		return result.Starts, err
-	}
-	// Release 0.3.0 refuses bounds on a compacted topic. A reader stops at the same place, but needs the consume grant.
-	r, err := c.NewReader(ctx, t.Name, client.ReaderOptions{From: client.Latest(), StopAtEnd: true})
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	for _, part := range r.Ranges() {
-		limits[part.Partition] = part.Last + 1
-	}
-	return limits, nil
+	return result.Starts, err
 }

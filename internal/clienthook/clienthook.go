@@ -23,7 +23,7 @@ var DropContents func(messages any)
 var ReadAhead func(consumer any, window int)
 
 // DetachLease adds to a *client.AckBatch the NACK that detaches the lease of a *client.Message, which then lasts for
-// left, or for the group's lease if that is 0. It does nothing outside a work queue, or if the broker is too old.
+// left, or for the group's lease if that is 0. It does nothing outside a work queue.
 var DetachLease func(batch, message any, left time.Duration, token protocol.LeaseToken)
 
 // Settle sends a SETTLE request through a *client.Client. It sets the request's topic.
@@ -63,7 +63,7 @@ var NewCancelledLister func(reader any) CancelledLister
 
 // CancelledLister lists the cancelled messages in a Reader's partitions. It belongs to the goroutine that calls Next.
 type CancelledLister interface {
-	// List sends a CANCELLED request to a node that serves reads. A broker that is too old for it lists none.
+	// List sends a CANCELLED request to a node that serves reads.
 	List(ctx context.Context, partition uint16, from uint64) (protocol.CancelledResult, error)
 	Close()
 }

@@ -59,7 +59,7 @@ func connect(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
 		theirs.Read(make([]byte, 1024))
-		theirs.Write(protocol.AppendOKEmpty(nil, protocol.OpConnect))
+		theirs.Write((&protocol.ConnectResult{Features: protocol.BaseFeatures}).AppendOK(nil))
 		io.Copy(io.Discard, theirs)
 	}()
 	return ours, nil

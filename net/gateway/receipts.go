@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -158,8 +157,8 @@ func (t *Receipts[M]) Close() {
 // Release returns messages that no caller has seen to their group, without using an attempt. It skips nil.
 func Release(messages []*client.Message) {
 	for _, m := range messages {
-		if m != nil && errors.Is(m.Release(), client.ErrBrokerTooOld) {
-			_ = m.Nack(protocol.NackRetryNow) // if the delivery has ended, the broker redelivers it anyway
+		if m != nil {
+			_ = m.Release() // if the delivery has ended, the broker redelivers it anyway
 		}
 	}
 }

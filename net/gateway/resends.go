@@ -11,8 +11,8 @@ import (
 // PublishUnlessResent is Publish for records that have ids, from clients that resend after a timeout. A resend stores
 // nothing, and gets the position of the first copy.
 //
-// The broker cannot recognize resends of every record: it may be too old or out of space for ids, the record may be too
-// large, or the topic may be spread. A record that fails for any reason is therefore published through p.
+// The broker cannot recognize resends of every record: it may be out of space for ids, the record may be too large, or
+// the topic may be spread. A record that fails for any reason is therefore published through p.
 func (m *Memory) PublishUnlessResent(
 	ctx context.Context, c *client.Client, p *client.Producer, user string, records []client.Record,
 ) []Outcome {

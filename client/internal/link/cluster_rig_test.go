@@ -34,7 +34,7 @@ type fakeCluster struct {
 
 	mu               sync.Mutex
 	hidesAdvertised  bool // dials to the advertised addresses hang
-	isOld            bool // the nodes do not offer WATCH
+	isStandalone     bool // the nodes do not offer WATCH
 	isFenced         bool
 	leadsElsewhere   map[string]*fakeCluster // by address: another cluster that has it
 	balanced         []int                   // the nodes to which the load balancer sends connections in turn
@@ -169,7 +169,11 @@ func (c *fakeCluster) serve(n *fakeNode, conn net.Conn) {
 		if _, err := io.ReadFull(conn, payload); err != nil {
 			return
 		}
-		response := c.respond(n, conn, protocol.Op(header[protocol.LengthSize]), payload)
+		op := protocol.Op(header[protocol.LengthSize])
+		if op == protocol.OpPartitions {
+			continue // the client does not wait for the response, and a pipe has no buffer for it
+		}
+		response := c.respond(n, conn, op, payload)
 		var isSilent bool
 		c.change(func() { isSilent = n.isSilent })
 		if !isSilent {
@@ -179,21 +183,21 @@ func (c *fakeCluster) serve(n *fakeNode, conn net.Conn) {
 }
 
 func (c *fakeCluster) respond(n *fakeNode, conn net.Conn, op protocol.Op, payload []byte) []byte {
-	var isOld, isFenced bool
+	var isStandalone, isFenced bool
 	var delay time.Duration
-	c.change(func() { isOld, isFenced, delay = c.isOld, c.isFenced, n.delay })
+	c.change(func() { isStandalone, isFenced, delay = c.isStandalone, c.isFenced, n.delay })
 	state := n.feed.Current()
 	switch {
-	case op == protocol.OpConnect && isOld:
-		return (&protocol.ConnectResult{ClusterID: state.ClusterID}).AppendOK(nil)
+	case op == protocol.OpConnect && isStandalone:
+		return (&protocol.ConnectResult{Features: protocol.BaseFeatures, ClusterID: state.ClusterID}).AppendOK(nil)
 	case op == protocol.OpConnect:
-		result := protocol.ConnectResult{Features: protocol.FeatureWatch, ClusterID: state.ClusterID}
+		result := protocol.ConnectResult{Features: protocol.BaseFeatures | protocol.FeatureWatch, ClusterID: state.ClusterID}
 		result.Leadership = &state.Leadership
 		return result.AppendOK(nil)
 	case op == protocol.OpWatch:
 		var m protocol.Watch
-		if err := m.Decode(payload); err != nil || isOld {
-			c.t.Errorf("a WATCH at a node that is old (%v), or a malformed one: %v", isOld, err)
+		if err := m.Decode(payload); err != nil || isStandalone {
+			c.t.Errorf("a WATCH at a standalone broker (%v), or a malformed one: %v", isStandalone, err)
 		}
 		c.change(func() { n.conns[conn] = m.Flags&protocol.WatchFlagDedicated != 0 })
 		if m.Epoch == state.Leadership.Epoch {

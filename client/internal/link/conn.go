@@ -27,8 +27,7 @@ const (
 type Conn struct {
 	netConn                net.Conn
 	Addr                   string
-	IsProtocolV2           bool                   // the connection uses protocol version 2
-	BrokerInfo             protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
+	BrokerInfo             protocol.ConnectResult // the broker's response to CONNECT
 	ReadTimeout            time.Duration          // the timeout of each read
 	buf                    []byte
 	smallBuffers           bool         // a copy of Config.UseSmallBuffers

@@ -18,23 +18,6 @@ const (
 	CallTimeout = time.Minute
 )
 
-// errRoutesUnsupported is returned without sending a request about routes to a broker that supports only protocol
-// version 1.
-var errRoutesUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
-
-// errDefinitionsUnsupported is returned without sending DEFINITION to a broker that does not support it.
-var errDefinitionsUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
-
-// errKafkaLinkUnsupported is returned without sending KAFKA_LINK to a broker that does not support it.
-var errKafkaLinkUnsupported = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
-
-// errSettleUnsupported is returned without sending SETTLE to a broker that does not support it. SETTLE finishes a
-// delivery whose lease has outlived its member. Such a broker keeps no such leases, so the delivery is unknown to it.
-var errSettleUnsupported = &protocol.Error{Code: protocol.CodeUnknownDelivery}
-
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
 // connection between two attempts.
@@ -155,7 +138,7 @@ func (ln *Link) tryCall(
 	stop := context.AfterFunc(ctx, used.Close)
 	frame, err := request(used)
 	if err == nil {
-		result, err = ln.sendIfSupported(used, frame)
+		result, err = ln.roundTrip(used, frame)
 	}
 	if !stop() {
 		*conn = nil // ctx has ended, the connection is closed
@@ -171,22 +154,10 @@ func (ln *Link) tryCall(
 	return nil, used.Addr, err
 }
 
-// sendIfSupported sends a request and waits for its result. If the broker does not support the request's op, it returns
-// an error without sending, because the broker would close the connection.
-func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
-	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.BrokerInfo.Features
-	switch {
-	case !conn.IsProtocolV2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
-		return nil, errRoutesUnsupported
-	case op == protocol.OpDefinition && !offered.Has(protocol.FeatureDefinitions):
-		return nil, errDefinitionsUnsupported
-	case op == protocol.OpKafkaLink && !offered.Has(protocol.FeatureKafkaLink):
-		return nil, errKafkaLinkUnsupported
-	case op == protocol.OpSettle && !offered.Has(protocol.FeatureSettle):
-		return nil, errSettleUnsupported
-	}
+// roundTrip sends a request and waits for its result.
+func (ln *Link) roundTrip(conn *Conn, frame []byte) ([]byte, error) {
 	defer ln.ScanWhileOverdue(conn)()
-	return conn.RoundTrip(op, frame)
+	return conn.RoundTrip(protocol.Op(frame[protocol.LengthSize]), frame)
 }
 
 // NeedsNewConnection reports whether a refused request must be retried on a new connection, to another node if there is

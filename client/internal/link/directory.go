@@ -63,14 +63,6 @@ func (d *nodeDirectory) isAt(node uint16, addr string) bool {
 	return ok && id == node
 }
 
-// reaches reports whether conn is to the given node. An older node does not state its id, so its address decides.
-func (d *nodeDirectory) reaches(conn *Conn, node uint16) bool {
-	if report := conn.BrokerInfo.Leadership; report != nil {
-		return report.NodeID == node
-	}
-	return d.isAt(node, conn.Addr)
-}
-
 // addrsOf returns those of addrs that are expected to reach the given node.
 func (d *nodeDirectory) addrsOf(node uint16, addrs []string) []string {
 	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return !d.isAt(node, addr) })

@@ -11,11 +11,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Package client exports these two errors and documents them for its users.
+// Package client exports these errors and documents them for its users.
 var (
 	ErrClosed = errors.New("client: closed")
 	ErrNoTLS  = errors.New("client: the broker does not speak TLS (see its tls_cert_file setting)")
+
+	ErrBrokerTooOld error = brokerTooOldError{}
 )
+
+// brokerTooOldError counts as the broker's refusal of CONNECT, so that a search goes on to the other nodes, and gives up
+// if all of them are too old.
+type brokerTooOldError struct{}
+
+func (brokerTooOldError) Error() string {
+	return "the broker is older than 0.9.0: upgrade the brokers first, or use a client of their release"
+}
+
+func (e brokerTooOldError) Unwrap() error {
+	return &protocol.Error{Code: protocol.CodeUnsupportedVersion, RequestOp: protocol.OpConnect, Message: e.Error()}
+}
 
 // ErrReconnect ends a connection that the session closes deliberately, for example to read from another node. The node
 // has not failed, so the session connects again at once.

@@ -15,8 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Open connects to addr and authenticates within timeout, not counting the lookup of a name. Each connection
-// negotiates its own protocol version, because the nodes of a cluster are upgraded one at a time.
+// Open connects to addr and authenticates within timeout, not counting the lookup of a name.
 func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
 	if ln.cfg.TokenCache != nil {
 		return ln.openWithTokenSource(caller, addr, timeout)
@@ -31,12 +30,9 @@ const maxKeyFetchRetries = 5
 func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
 	ctx, cancel := netdial.WithTimeout(caller, timeout)
 	defer cancel()
-	conn, err := ln.connect(ctx, addr, timeout, protocol.WireVersion2, token)
+	conn, err := ln.connect(ctx, addr, timeout, token)
 	for i := 0; i < maxKeyFetchRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
-		conn, err = ln.connect(ctx, addr, timeout, protocol.WireVersion2, token)
-	}
-	if errors.Is(err, protocol.CodeUnsupportedVersion) {
-		conn, err = ln.connect(ctx, addr, timeout, protocol.WireVersion, token)
+		conn, err = ln.connect(ctx, addr, timeout, token)
 	}
 	if err == nil {
 		// The watch tries addresses that no session needs, so what it finds never moves the Link to another cluster.
@@ -65,10 +61,8 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 	return nil, &connectError{addr, err}
 }
 
-// connect opens one connection with the given protocol version.
-func (ln *Link) connect(
-	ctx context.Context, addr string, timeout time.Duration, version uint8, token []byte,
-) (*Conn, error) {
+// connect opens one connection.
+func (ln *Link) connect(ctx context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
 	cfg := &ln.cfg
 	nc, err := cfg.Dial(ctx, "tcp", addr)
 	if err == nil && cfg.TLS != nil {
@@ -82,23 +76,23 @@ func (ln *Link) connect(
 		tracker: &ln.leaders,
 	}
 	defer context.AfterFunc(ctx, conn.Close)()
-	request := protocol.Connect{Version: version, Token: token}
-	if cfg.ShowPlacementsAsTopics && version == protocol.WireVersion2 {
+	request := protocol.Connect{Version: protocol.WireVersion2, Token: token}
+	if cfg.ShowPlacementsAsTopics {
 		request.Flags = protocol.ConnectFlagRoutes
 	}
 	sentAt := time.Now()
 	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
 	conn.connectRoundTrip = time.Since(sentAt)
-	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
-	conn.IsProtocolV2 = version == protocol.WireVersion2 && len(result) > 0
-	if conn.IsProtocolV2 && err == nil {
-		err = conn.BrokerInfo.Decode(result)
+	if err == nil {
+		conn.BrokerInfo, err = decodeBrokerInfo(result)
+	} else if isVersion1Refusal(err) {
+		err = ErrBrokerTooOld
 	}
 	if err == nil && cfg.TokenCache != nil && conn.BrokerInfo.Features.Has(protocol.FeatureReauth) {
 		err = conn.announceRenewal()
 	}
-	if frames := introductionFrames(cfg, conn.BrokerInfo.Features); err == nil && len(frames) > 0 {
-		_, err = nc.Write(frames)
+	if err == nil {
+		_, err = nc.Write(introductionFrames(cfg))
 	}
 	if err != nil {
 		conn.Close()
@@ -108,18 +102,41 @@ func (ln *Link) connect(
 	return conn, nil
 }
 
+// decodeBrokerInfo reads the result of CONNECT, and refuses a broker that lacks something that release 0.9.0 offers.
+func decodeBrokerInfo(result []byte) (info protocol.ConnectResult, err error) {
+	if len(result) == 0 { // the result of protocol version 1
+		return info, ErrBrokerTooOld
+	}
+	if err := info.Decode(result); err != nil {
+		return info, err
+	}
+	needed := protocol.BaseFeatures
+	if isClusterNode := info.Features.Has(protocol.FeatureTransfer); isClusterNode {
+		needed |= protocol.FeatureWatch
+	}
+	if !info.Features.Has(needed) {
+		return info, ErrBrokerTooOld
+	}
+	return info, nil
+}
+
+// isVersion1Refusal reports whether err comes from a broker that has only protocol version 1. An admin port, and a port
+// that wants TLS, refuse with the same code, but explain why.
+func isVersion1Refusal(err error) bool {
+	refusal, ok := errors.AsType[*protocol.Error](err)
+	return ok && refusal.Code == protocol.CodeUnsupportedVersion &&
+		(refusal.Message == "" || refusal.Message == refusal.Code.Text())
+}
+
 // introductionFrames returns the frames that follow CONNECT, which announce the client's name and its support for added
 // partitions.
-func introductionFrames(cfg *Config, offered protocol.Features) (frames []byte) {
-	if cfg.Name != "" && offered.Has(protocol.FeatureIdentify) {
+func introductionFrames(cfg *Config) (frames []byte) {
+	if cfg.Name != "" {
 		frames = (&protocol.Identify{Name: cfg.Name}).AppendFrame(frames)
 	}
-	if offered.Has(protocol.FeatureGrowth) {
-		// This empty query tells the broker that the client can handle added partitions. The next reader of the
-		// connection skips the response, as it does for a PING.
-		frames = new(protocol.PartitionsQuery).AppendFrame(frames)
-	}
-	return frames
+	// This empty query tells the broker that the client can handle added partitions. The next reader of the connection
+	// skips the response, as it does for a PING.
+	return new(protocol.PartitionsQuery).AppendFrame(frames)
 }
 
 // handshakeTLS performs the TLS handshake, and closes nc if that fails.

@@ -19,8 +19,8 @@ const (
 // unconfiguredLeaderHints decides when a search may follow a leader hint to an address that the Link was not given.
 //
 // A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT, that address may reach an
-// unrelated broker, which protocol version 1 cannot detect. So a hint is followed only in two cases, in which the
-// leader is not at one of the given addresses:
+// unrelated broker, which would get the client's token. So a hint is followed only in two cases, in which the leader
+// is not at one of the given addresses:
 //
 //   - Every given address names it. No node names itself, so none of them is that leader.
 //   - Some given addresses are down or know no leader, and the hint has outlasted LeaderHintGrace. Until then one of

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// clusterID identifies the data of a replica group. It is zero for a node that has none, or does not report it.
+// clusterID identifies the data of a replica group. It is zero for a node that has none yet.
 type clusterID = [16]byte
 
 // clusterIdentity decides which cluster a Link belongs to: the first that it reaches, until that cluster has moved.
@@ -28,8 +28,7 @@ type clusterIdentity struct {
 	foundAt map[string]clusterID
 }
 
-// admit returns an error if conn reaches the wrong cluster. With mayMove, it adopts a successor. A version 1 broker
-// reports no id; see unconfiguredLeaderHints.
+// admit returns an error if conn reaches the wrong cluster. With mayMove, it adopts a successor.
 func (c *clusterIdentity) admit(conn *Conn, configured []string, mayMove bool) error {
 	found, isConfigured := conn.BrokerInfo.ClusterID, slices.Contains(configured, conn.Addr)
 	if isConfigured {
@@ -40,7 +39,7 @@ func (c *clusterIdentity) admit(conn *Conn, configured []string, mayMove bool) e
 		return nil
 	case c.isPinned:
 		return otherClusterError("the node belongs to", found, c.id, "check the replica group's addresses")
-	case !isConfigured && conn.IsProtocolV2 && c.id != clusterID{}:
+	case !isConfigured && c.id != clusterID{}:
 		return otherClusterError("the advertised leader address reaches", found, c.id,
 			"give the client an address for every node")
 	case !isConfigured, found == clusterID{}:

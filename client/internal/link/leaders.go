@@ -184,8 +184,8 @@ func (t *leaderTracker) advance(report *protocol.Leadership) {
 	}
 	for conn := range t.conns {
 		// A session may still be at the cluster that the Link has moved from.
-		isElsewhere := conn.BrokerInfo.Leadership != nil && conn.BrokerInfo.ClusterID != t.clusterID
-		if !isElsewhere && t.directory.reaches(conn, former.winner) {
+		if at := conn.BrokerInfo.Leadership; at != nil && at.NodeID == former.winner &&
+			conn.BrokerInfo.ClusterID == t.clusterID {
 			conn.abortOnceSilent(grace,
 				fmt.Errorf("%s: %w: node %d, in epoch %d", conn.Addr, errLeaderReplaced, report.LeaderID, report.Epoch))
 		}

@@ -97,7 +97,7 @@ func (ln *Link) disconnectNode(conn *Conn, why error) {
 	ln.closeIdleConns() // a former leader would still respond to lookups on them
 }
 
-// mayBeSameNode compares the ids of the nodes and their clusters or, for older nodes, their addresses.
+// mayBeSameNode compares the ids of the nodes and their clusters or, for standalone brokers, their addresses.
 func (c *Conn) mayBeSameNode(other *Conn) bool {
 	if ours, theirs := c.BrokerInfo.Leadership, other.BrokerInfo.Leadership; ours != nil && theirs != nil {
 		return ours.NodeID == theirs.NodeID && c.BrokerInfo.ClusterID == other.BrokerInfo.ClusterID
@@ -158,8 +158,8 @@ func (ln *Link) isOtherNode(leader, conn *Conn, why scanReason) bool {
 	if theirs, ours := leader.BrokerInfo.Leadership, conn.BrokerInfo.Leadership; theirs != nil && ours != nil {
 		return theirs.NodeID != ours.NodeID || leader.BrokerInfo.ClusterID != conn.BrokerInfo.ClusterID
 	}
-	// Older nodes do not say which they are, and behind a load balancer all have the same remote address. A leader at
-	// conn's remote address therefore counts as another node only if conn's own node fails the leader check.
+	// A standalone broker has no node id, and behind a load balancer all brokers have the same remote address. A leader
+	// at conn's remote address therefore counts as another node only if conn's own node fails the leader check.
 	return leader.RemoteAddr() != conn.RemoteAddr() || (why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx))
 }
 

@@ -6,8 +6,8 @@
 //
 // A leader whose host vanishes sends nothing more. So while a Link is in use, it keeps one connection to another node,
 // which reports each election (leaderWatch). The Link then leaves the replaced leader (leaderTracker), and its searches
-// go straight to the new one (nodeSearch.open). Without that connection, as with older nodes, it asks the other nodes
-// when responses are overdue (leaderScanner). Either way it leaves a node only once another leads.
+// go straight to the new one (nodeSearch.open). Without that connection, it asks the other nodes when responses are
+// overdue (leaderScanner). Either way it leaves a node only once another leads.
 package link
 
 import (

@@ -28,12 +28,13 @@ func serveLogins(nc net.Conn, ends *atomic.Int64) {
 			expires.UnmarshalText(reauth.Token)
 		}
 		switch left := time.Until(expires); {
+		case op == protocol.OpPartitions: // the client does not wait for the response
 		case expires.IsZero():
 			nc.Write(protocol.AppendErr(nil, protocol.CodeAuthFailed, op, ""))
 		case left <= 0:
 			nc.Write(protocol.AppendErr(nil, protocol.CodeAuthFailed, op, protocol.ExpiredTokenText))
 		case op == protocol.OpConnect:
-			nc.Write((&protocol.ConnectResult{Features: protocol.FeatureReauth}).AppendOK(nil))
+			nc.Write((&protocol.ConnectResult{Features: protocol.BaseFeatures | protocol.FeatureReauth}).AppendOK(nil))
 		default:
 			ends.Store(expires.Unix())
 			nc.Write((&protocol.ReauthResult{LifetimeMs: uint64(left.Milliseconds())}).AppendOK(nil))

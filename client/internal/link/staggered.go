@@ -72,7 +72,7 @@ func (ln *Link) openWinner(ctx context.Context, e *election) *Conn {
 	timeout := ln.cfg.DialTimeout
 	conn := ln.openStaggered(ctx, ln.leaders.winnerAddrs(e), timeout, 0, func(conn *Conn) bool {
 		report := conn.BrokerInfo.Leadership
-		return report == nil || report.NodeID == e.winner // an older node does not say which it is
+		return report != nil && report.NodeID == e.winner
 	})
 	if conn == nil {
 		return nil
@@ -81,7 +81,7 @@ func (ln *Link) openWinner(ctx context.Context, e *election) *Conn {
 	defer context.AfterFunc(ctx, conn.Close)()
 	// A follower names the winner as soon as it hears from it, but the winner first has to commit a round and load the
 	// consumer groups. If that takes longer than the timeout, the session gets a refusal and searches as usual.
-	if report := conn.BrokerInfo.Leadership; report != nil && report.Epoch < e.epoch {
+	if report := conn.BrokerInfo.Leadership; report.Epoch < e.epoch {
 		wait := protocol.Watch{Epoch: report.Epoch, WaitMs: uint32(timeout.Milliseconds())}
 		if _, err := conn.awaitLeadership(wait, timeout); err != nil {
 			conn.Close()

@@ -195,19 +195,19 @@ func TestWatch_MovesWhenItsNodeVanishes(t *testing.T) {
 
 func TestWatch_IsSharedAndOpenedOnlyWhenUseful(t *testing.T) {
 	for _, row := range []struct {
-		name              string
-		isOld, isLocal    bool
-		sessions, watches int
+		name                  string
+		isStandalone, isLocal bool
+		sessions, watches     int
 	}{
 		{name: "one quick call"},
 		{name: "three sessions", sessions: 3, watches: 1},
-		{name: "older nodes", isOld: true, sessions: 1},
+		{name: "standalone brokers", isStandalone: true, sessions: 1},
 		{name: "within a node", isLocal: true, sessions: 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCluster(t)
-				c.isOld = row.isOld
+				c.isStandalone = row.isStandalone
 				local := c.nodes[1].feed
 				if !row.isLocal {
 					local = nil
@@ -222,7 +222,7 @@ func TestWatch_IsSharedAndOpenedOnlyWhenUseful(t *testing.T) {
 				if dialed := c.dialedAddrs(); len(dialed) != 1+row.sessions+row.watches {
 					t.Fatalf("it has dialed %v", dialed)
 				}
-				if s != nil && !row.isOld {
+				if s != nil && !row.isStandalone {
 					c.silence(0)
 					c.announce(2, 2, 0, 1, 2)
 					s.expectAt(t, 2, moveLimit)

@@ -60,10 +60,6 @@ func (r *run) leaveHidden(ctx context.Context) error {
 	if err == nil {
 		err = hidden.search(ctx, store, r.last, r.Timeout)
 	}
-	if errors.Is(err, client.ErrBrokerTooOld) { // such a broker hides nothing
-		hidden.searched = true
-		return nil
-	}
 	if err != nil || len(hidden.sequences) == 0 {
 		return err
 	}

@@ -12,7 +12,7 @@ const (
 	// retriesDue is the retry delay of redriveSettings with its jitter, and a margin.
 	retriesDue = 1300 * time.Millisecond
 	// A run gives up the order after maxRejoins memberships in a row that each got fewer than minProgress dead letters
-	// in order. That happens with brokers up to 0.3.0, which give a new member the due retries in any order.
+	// in order. Otherwise a connection that keeps breaking could prevent it from ever ending.
 	maxRejoins  = 5
 	minProgress = 32
 )
@@ -31,7 +31,7 @@ func (l *Letter) sourceKey() sourceKey { return sourceKey{string(l.Envelope.Topi
 // on a lost connection, wait for a retry while later ones are delivered. A new member gets everything that is due in
 // order, so a run that sees a gap leaves the group, waits for the retries and joins again.
 type sequencer struct {
-	store    *Store // nil if the order is not enforced
+	store    *Store // nil once the run has given up the order
 	next     uint64 // no earlier dead letter is expected
 	admitted int    // in this membership
 	rejoins  int    // since one that made progress
@@ -45,9 +45,7 @@ func (s *sequencer) refresh(ctx context.Context, c *client.Client, topic string)
 		return nil
 	}
 	store, err := fetchStore(ctx, c, topic)
-	if errors.Is(err, client.ErrBrokerTooOld) {
-		return nil
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	s.store = store

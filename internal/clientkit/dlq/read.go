@@ -21,7 +21,6 @@ var (
 var ErrSilence = errors.New("no dead letter arrived")
 
 // Read visits the messages that topic has now, from a sequence on. timeout bounds the wait for each one.
-// The error is client.ErrBrokerTooOld if the broker cannot read without a group.
 func Read(ctx context.Context, c *client.Client, topic string, from uint64, timeout time.Duration, visit func(client.StoredMessage) error) error {
 	opening, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

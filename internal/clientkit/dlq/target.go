@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -33,8 +32,8 @@ func (o *Origins) checkTarget(ctx context.Context, topic, group string) error {
 		return err
 	}
 	if !features.Has(protocol.FeatureRedriveToGroup) {
-		return Refusal(fmt.Sprintf("a redrive to one group needs feature level %d: upgrade every node and run "+
-			"'mortarmq cluster finalize', or redrive to all groups (--all-groups)", feature.RedriveToGroup.Level))
+		return Refusal("a redrive to one group needs a higher feature level: run 'mortarmq cluster finalize', " +
+			"or redrive to all groups (--all-groups)")
 	}
 	switch exists, err := o.Client.HasGroup(ctx, topic, group); {
 	case errors.Is(err, client.ErrAccessDenied): // a redrive needs no grant on the group, and keeps the dead letter
@@ -51,9 +50,7 @@ func (o *Origins) checkTarget(ctx context.Context, topic, group string) error {
 // values of its key.
 func (o *Origins) checkNotCompacted(ctx context.Context, topic string) error {
 	text, err := o.Client.TopicSettings(ctx, topic)
-	if errors.Is(err, client.ErrBrokerTooOld) { // and so it does not compact
-		return nil
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	var settings struct{ Compact bool }

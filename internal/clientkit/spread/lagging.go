@@ -9,7 +9,7 @@ import (
 )
 
 // lagging returns the shares whose settings or groups differ from those that are shown, which come from the first share
-// that responded, and those whose retention waits. Older brokers report neither.
+// that responded, and those whose retention waits.
 func (m *merger) lagging(r stat.Route) (list []stat.Lagging) {
 	var first *stat.Definition
 	var firstGroup string

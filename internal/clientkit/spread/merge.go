@@ -163,7 +163,7 @@ func (m *merger) group(r stat.Route, name string) stat.Group {
 		for i, p := range g.Partitions {
 			p.Partition, p.ReplicaGroup, p.Stall = s.FirstPartition+i, s.ReplicaGroup, globalStall(p.Stall, s)
 			sum.Partitions = append(sum.Partitions, p)
-			sum.TotalLag += p.Lag // a replica group that runs 0.4.0 reports no total
+			sum.TotalLag += p.Lag
 		}
 	}
 	sum.Stall = stall.Explained()

@@ -86,7 +86,7 @@ func (e *evidence) findOutage() *finding {
 	switch v := e.leader; {
 	case v == nil && len(e.nodes) < e.nodeCount:
 		return &finding{cause: CauseUnknown, summary: "None of the nodes with figures led throughout.",
-			remedy: "Start or upgrade the missing nodes; without a majority there is no leader. " + remedy}
+			remedy: "Start the missing nodes; without a majority there is no leader. " + remedy}
 	case v == nil:
 		return &finding{cause: CauseUnknown, summary: "There was no leader, or it changed.", remedy: remedy}
 	case v.writeHangs:

@@ -30,14 +30,14 @@ type LatencyCounters struct {
 	Backlogged uint64                         `json:"backlogged" doc:"Publish requests that four rounds left behind"`
 	Writes     []int64                        `json:"writes" doc:"For each shard: the id of its write in progress, or 0"`
 
-	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard. 0.7.0 does not report them"`
+	DiskStalls []DiskStallCounters `json:"disk_stalls,omitempty" doc:"For each shard"`
 
-	BackgroundWork []WorkCounters     `json:"background_work,omitempty" doc:"By kind. 0.8.0 does not report it"`
+	BackgroundWork []WorkCounters     `json:"background_work,omitempty" doc:"By kind"`
 	SampledFlush   *stat.Distribution `json:"sampled_flush,omitempty" doc:"The flushes that background_work covers"`
 
-	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see. 0.7.0 does not report them"`
+	Waits *WaitCounters `json:"waits,omitempty" doc:"Those that the caller may see"`
 
-	Lease *LeaseCounters `json:"lease,omitempty" doc:"Of a cluster node. 0.8.0 does not report it"`
+	Lease *LeaseCounters `json:"lease,omitempty" doc:"Of a cluster node"`
 
 	CPU       CPUCounters        `json:"cpu" doc:"The process's use of the CPUs"`
 	Followers []FollowerCounters `json:"followers" doc:"The nodes that have followed this one"`
@@ -95,8 +95,8 @@ type interval struct {
 
 	waits []Wait
 	sends sendInterval
-	// reportsWaits is set unless the node runs 0.7.0. waitsAreComplete is set if it has looked for every kind of wait.
-	reportsWaits, waitsAreComplete bool
+	// waitsAreComplete is set if the node has looked for every kind of wait.
+	waitsAreComplete bool
 }
 
 type followerInterval struct {
@@ -129,8 +129,8 @@ func intervalOf(o *Observation, target time.Duration) *interval {
 		v.backlogShare = min(float64(after.Backlogged-before.Backlogged)/float64(n), 1)
 	}
 	for shard := range min(len(before.Writes), len(after.Writes)) {
-		// A write also outlasts a measurement that a pause fills. Only an older node does not say whether it stalled.
-		stalled := shard >= len(v.stalls) || v.stalls[shard].Current > 0
+		// A write also outlasts a measurement that a pause fills.
+		stalled := shard < len(v.stalls) && v.stalls[shard].Current > 0
 		if id := after.Writes[shard]; id != 0 && id == before.Writes[shard] && stalled {
 			v.writeHangs = true
 		}

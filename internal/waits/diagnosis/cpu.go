@@ -58,7 +58,7 @@ type CPUUse struct {
 // Since returns the use since an earlier reading of the same process, which was taken elapsed ago.
 func (c CPUCounters) Since(earlier CPUCounters, elapsed time.Duration) CPUUse {
 	wait, steal := c.WaitUs-earlier.WaitUs, c.StealUs-earlier.StealUs
-	busy := max(c.BusyUs-earlier.BusyUs, c.RunUs-earlier.RunUs) // 0.7.0 reports only the latter
+	busy := c.BusyUs - earlier.BusyUs
 	minDemand := min(minDemandCPUs*elapsed.Microseconds(), c.HostUs-earlier.HostUs)
 	withheld := ratio(steal, max(busy+steal, minDemand))
 	u := CPUUse{

@@ -170,6 +170,7 @@ var diagnoses = map[string]struct {
 	"a hung write": {1, func(c cluster) {
 		c.publishes(nil)
 		c[0].Before.Writes, c[0].After.Writes = []int64{0, 7}, []int64{0, 7}
+		c.stall(0, watched, watched)
 	}, CauseDisk, "hung"},
 	"all disks are slow": {3, func(c cluster) {
 		stalls := events{100 * ms: 100}

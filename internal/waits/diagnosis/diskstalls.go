@@ -94,9 +94,6 @@ func (e *evidence) describeDiskStalls(v *interval) string {
 				s.Current.Round(time.Second))
 		}
 	}
-	if len(v.stalls) == 0 && v.writeHangs {
-		return "has a stopped disk: a write hung throughout the measurement"
-	}
 	shard, s := v.stalls.worst()
 	share := s.Total.Seconds() / v.duration.Seconds()
 	if s.Total < minStalledTime || share < stat.NotableStallShare || e.loadExplainsStalls(s.Total) {

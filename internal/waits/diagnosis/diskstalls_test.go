@@ -33,8 +33,7 @@ func TestDiagnose_WarnsOfDiskStalls(t *testing.T) {
 		"one brief stall": {func(c cluster) { c.stallEach(0, 150*ms, 0) }, CauseNone, nil, ""},
 		"the leader": {func(c cluster) { c.stallEach(1500*ms, 0, 0) }, CauseNone, []int{0},
 			"Node 0 has a stalling disk: the writes of shard 1 stalled for 1500 ms, or 15% of the time."},
-		"all nodes in turn":     {func(c cluster) { c.stallEach(900*ms, 900*ms, 900*ms) }, CauseNone, []int{0, 1, 2}, ""},
-		"beside older releases": {func(c cluster) { c.stall(2, 1500*ms, 0) }, CauseNone, []int{2}, ""},
+		"all nodes in turn": {func(c cluster) { c.stallEach(900*ms, 900*ms, 900*ms) }, CauseNone, []int{0, 1, 2}, ""},
 		"on a busy host": {func(c cluster) {
 			c.stallEach(0, 1500*ms, 0)
 			c.compete(1)
@@ -51,9 +50,6 @@ func TestDiagnose_WarnsOfDiskStalls(t *testing.T) {
 			c.stall(0, 3000*ms, 3000*ms)
 			c[0].After.Leads = false
 		}, CauseUnknown, []int{0}, "shard 1 has hung for 3s"},
-		"a stopped disk of an older release": {func(c cluster) {
-			c[1].Before.Writes, c[1].After.Writes = []int64{7}, []int64{7}
-		}, CauseNone, []int{1}, "hung throughout"},
 	} {
 		c := healthyCluster(3)
 		want.change(c)

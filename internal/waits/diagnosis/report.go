@@ -91,9 +91,9 @@ type NodeLatency struct {
 	Leader bool        `json:"leader" doc:"Whether it led throughout, as a standalone broker does"`
 	Flush  Percentiles `json:"flush" doc:"The writes of rounds to its disk"`
 
-	DiskStalls []ShardDiskStalls `json:"disk_stalls,omitempty" doc:"For each shard; absent if the node runs 0.7.0"`
+	DiskStalls []ShardDiskStalls `json:"disk_stalls,omitempty" doc:"For each shard"`
 
-	BackgroundWork []NodeWork `json:"background_work,omitempty" doc:"By kind; absent if the node runs 0.8.0 or older"`
+	BackgroundWork []NodeWork `json:"background_work,omitempty" doc:"By kind"`
 
 	Ack         *Percentiles `json:"ack,omitempty" doc:"For a follower: the leader's wait for its acknowledgements"`
 	RoundTripMs float64      `json:"round_trip_ms,omitempty" doc:"For a follower: the leader's latest round trip to it"`

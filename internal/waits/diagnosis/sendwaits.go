@@ -36,7 +36,7 @@ type sendInterval struct {
 	slow []Wait
 }
 
-// addSendWaits sets the waits between two readings. A release before 0.9.0 reports none.
+// addSendWaits sets the waits between two readings.
 func (v *interval) addSendWaits(before, after []sendwait.SendCount) {
 	type key struct {
 		waits.Subject

@@ -82,12 +82,11 @@ func (c *WaitCounters) Restrict(show func(waits.Subject) (waits.Subject, bool)) 
 	c.Held = held[:min(len(held), maxHeldPerReading)]
 }
 
-// addWaits sets the waits between two readings. Those of 0.7.0 are nil.
+// addWaits sets the waits between two readings.
 func (v *interval) addWaits(before, after *WaitCounters) {
 	if before == nil || after == nil {
 		return
 	}
-	v.reportsWaits = true
 	v.waitsAreComplete = !v.leads || after.Samples-before.Samples >= minSamples
 	v.addCountedWaits(before.Counts, after.Counts)
 	v.addSendWaits(before.Sends, after.Sends)
@@ -164,8 +163,6 @@ func (e *evidence) concludeWithoutCause() *finding {
 		f.summary += " Messages were held or refused, though: see the waits."
 	case len(e.nodes) < e.nodeCount:
 		f.summary += " Waits are not ruled out, because a node is missing."
-	case slices.ContainsFunc(e.nodes, func(v *interval) bool { return !v.reportsWaits }):
-		f.summary += " Waits are not ruled out, because a node runs 0.7.0."
 	case !e.waitsAreComplete():
 		f.summary += " Waits are not ruled out, because too few samples were complete. Try a longer measurement."
 	case !idle:

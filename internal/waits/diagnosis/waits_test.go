@@ -48,12 +48,10 @@ func TestDiagnose_BlamesClientsOnlyWithoutWaits(t *testing.T) {
 }
 
 func TestDiagnose_DoesNotRuleOutWaitsWithoutSamples(t *testing.T) {
-	for reason, counters := range map[string]*WaitCounters{"runs 0.7.0": nil, "too few samples": {}} {
-		c := healthyCluster(1)
-		c[0].Before.Waits, c[0].After.Waits = counters, counters
-		if r := Diagnose("", watched, DefaultTarget, c); r.WaitsComplete || !strings.Contains(r.Summary, reason) {
-			t.Errorf("got %+v", r)
-		}
+	c := healthyCluster(1)
+	c[0].Before.Waits, c[0].After.Waits = new(WaitCounters), new(WaitCounters)
+	if r := Diagnose("", watched, DefaultTarget, c); r.WaitsComplete || !strings.Contains(r.Summary, "too few samples") {
+		t.Errorf("got %+v", r)
 	}
 }
 

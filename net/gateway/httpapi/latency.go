@@ -198,9 +198,7 @@ func (w *latencyWatcher) observe(
 	o.Before, o.Missing = w.read(ctx, node, &first)
 	if o.Missing == "" && ctxtime.Sleep(ctx, duration) == nil {
 		second := *in
-		if o.Before.Waits != nil { // 0.7.0 refuses the parameter
-			second.WaitsSinceUs = o.Before.UptimeUs
-		}
+		second.WaitsSinceUs = o.Before.UptimeUs
 		o.After, o.Missing = w.read(ctx, node, &second)
 	}
 	return o
@@ -227,8 +225,6 @@ func (w *latencyWatcher) read(
 	switch {
 	case err != nil:
 		return c, fmt.Sprintf("did not respond (%v)", err)
-	case response.status == http.StatusNotFound:
-		return c, "runs a release before 0.7.0, which does not report these figures"
 	case response.status != http.StatusOK:
 		return c, fmt.Sprintf("refused the request with status %d", response.status)
 	}

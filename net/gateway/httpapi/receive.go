@@ -152,7 +152,10 @@ func (a *API) isolateLastAttempt(ctx context.Context, p *GroupPath, messages []*
 		return messages
 	}
 	return slices.DeleteFunc(messages, func(m *client.Message) bool {
-		return m != last && !errors.Is(m.Release(), client.ErrBrokerTooOld)
+		if m != last {
+			_ = m.Release() // if the delivery has ended, the broker redelivers it anyway
+		}
+		return m != last
 	})
 }
 

@@ -67,7 +67,7 @@ type relayedRequest struct {
 	relayedChange
 }
 
-// relayedChange is empty for a GET. Earlier releases ignore it, but have none of the routes that use it.
+// relayedChange is empty for a GET.
 type relayedChange struct {
 	Method, ContentType string `json:",omitempty"`
 	Body                []byte `json:",omitempty"`

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/net/gateway"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -63,11 +62,7 @@ func (r receiver) settle(ctx context.Context, handle string, how gateway.Settlem
 	if how.Action == protocol.SettleAck {
 		return m.AckSync(ctx)
 	}
-	err := m.NackWith(how.Nack)
-	if errors.Is(err, client.ErrBrokerTooOld) { // the leader is not upgraded yet
-		return m.Nack(how.Nack.Reason)
-	}
-	return err
+	return m.NackWith(how.Nack)
 }
 
 // settleDetached settles the receipts that a node has issued before it stopped, and skips all others.

@@ -3,8 +3,6 @@ package groups
 import (
 	"context"
 	"errors"
-	"net"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
-	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
@@ -136,54 +133,5 @@ func TestForgottenGroup_IsNamedAndExpires(t *testing.T) {
 	s.awaitEvent(logevent.GroupExpired)
 	if err := s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{}`)); !errors.Is(err, client.ErrUnknownGroup) {
 		t.Errorf("after the expiry: %v", err)
-	}
-}
-
-// ackWatcher notes that a cumulative ACK was written to the connection. It makes the client fall back to protocol version 1, since
-// version 2 acknowledges ranges instead.
-type ackWatcher struct {
-	net.Conn
-	pending []byte
-	seen    *atomic.Bool
-}
-
-func (w *ackWatcher) Write(b []byte) (int, error) {
-	if w.pending == nil && b[protocol.HeaderSize] != protocol.WireVersion { // the first frame is CONNECT
-		b = slices.Clone(b)
-		b[protocol.HeaderSize] = 0xFF
-	}
-	for w.pending = append(w.pending, b...); ; {
-		op, payload, n, _ := protocol.ParseFrameV2(w.pending)
-		if n == 0 {
-			return w.Conn.Write(b)
-		}
-		var a protocol.Ack
-		if op == protocol.OpAck && a.Decode(payload) == nil && a.Flags == protocol.AckFlagCumulative {
-			w.seen.Store(true)
-		}
-		w.pending = w.pending[n:]
-	}
-}
-
-func TestCumulativeAcks_ResumeAfterAMessageExhaustsItsAttempts(t *testing.T) {
-	t.Parallel()
-	s := newStage(t, 1, `{"max_attempts":2,"retry":[10]}`)
-	var seen atomic.Bool
-	c := s.dial(client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		nc, err := new(net.Dialer).DialContext(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return &ackWatcher{Conn: nc, seen: &seen}, nil
-	}))
-	s.consume(c, client.ConsumerOptions{CumulativeAcks: true}, func(_ context.Context, m *client.Message) error {
-		if m.Sequence == 1 {
-			return errFailed
-		}
-		return nil
-	})
-	await.True(s.t, "a cumulative ACK is sent", func() bool { s.publish(0); return seen.Load() })
-	if n, err := s.d.Stored(protocol.DLQPrefix + group); n != 1 || err != nil {
-		t.Errorf("%d dead-letter messages, %v", n, err)
 	}
 }

@@ -157,7 +157,7 @@ func (c *Cluster) with(i int, f func(*node)) {
 // refuse is why a node does not take a request; nil if it does. The lock is held.
 func (n *node) refuse(op protocol.Op, payload []byte) *protocol.Error {
 	switch {
-	case n == nil || op == protocol.OpPing:
+	case n == nil || op == protocol.OpPing || op == protocol.OpIdentify || op == protocol.OpPartitions:
 		return nil
 	case op == protocol.OpConnect:
 		n.seen++
@@ -185,14 +185,14 @@ func (n *node) refuse(op protocol.Op, payload []byte) *protocol.Error {
 // refuseWrite is what a leader without a majority answers.
 func (n *node) refuseWrite(op protocol.Op, payload []byte) *protocol.Error {
 	switch op {
-	case protocol.OpPub, protocol.OpAck, protocol.OpNack:
+	case protocol.OpPub, protocol.OpPubBatch, protocol.OpAck, protocol.OpAckRanges, protocol.OpNack:
 		return &protocol.Error{Code: protocol.CodeReadOnlyDegraded}
 	case protocol.OpSub:
 		return &protocol.Error{Code: protocol.CodeMetadataReadOnly}
 	case protocol.OpDeclare:
 		var m protocol.Declare
 		known := func(t *topic) bool { return t.name == string(m.Topic) }
-		if m.Decode(payload) == nil && m.Flags&protocol.DeclareFlagLookup != 0 && slices.ContainsFunc(n.cluster.topics[:n.known], known) {
+		if m.Decode(payload) == nil && m.Flags&(protocol.DeclareFlagLookup|protocol.DeclareFlagIncarnation) != 0 && slices.ContainsFunc(n.cluster.topics[:n.known], known) {
 			return nil
 		}
 		return &protocol.Error{Code: protocol.CodeMetadataReadOnly}

@@ -261,7 +261,7 @@ func (c *conn) readLoop() {
 			}
 			have += n
 		}
-		op, payload, _, err := protocol.ParseFrame(frame)
+		op, payload, _, err := protocol.ParseFrameV2(frame)
 		if err != nil {
 			return
 		}

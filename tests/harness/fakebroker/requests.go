@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -18,8 +19,19 @@ func (b *Broker) handle(c *conn, op protocol.Op, payload []byte) bool {
 	}
 	var err error
 	switch op {
-	case protocol.OpConnect, protocol.OpPing:
+	case protocol.OpConnect:
+		c.send(connectOK(payload))
+	case protocol.OpIdentify: // it has no response
+	case protocol.OpPing:
 		c.send(protocol.AppendOKEmpty(nil, op))
+	case protocol.OpPartitions: // topics do not grow
+		c.send(new(protocol.PartitionsResult).AppendOK(nil))
+	case protocol.OpRoute: // no topic is spread
+		c.send(new(protocol.RouteResult).AppendOK(nil))
+	case protocol.OpPubBatch:
+		err = b.publishBatch(c, payload)
+	case protocol.OpAckRanges:
+		err = b.ackRanges(c, payload)
 	case protocol.OpHeartbeat:
 		err = b.heartbeat(c, payload)
 	case protocol.OpDeclare:
@@ -52,6 +64,15 @@ func (b *Broker) handle(c *conn, op protocol.Op, payload []byte) bool {
 	return !code.Closes()
 }
 
+// connectOK returns a standalone broker's response to the payload of a CONNECT.
+func connectOK(payload []byte) []byte {
+	if len(payload) > 0 && payload[0] == protocol.WireVersion {
+		return protocol.AppendOKEmpty(nil, protocol.OpConnect)
+	}
+	res := protocol.ConnectResult{Features: protocol.BaseFeatures | protocol.FeaturePublishBatch, FeatureLevel: 6}
+	return res.AppendOK(nil)
+}
+
 func (b *Broker) declare(c *conn, payload []byte) error {
 	var req protocol.Declare
 	if err := req.Decode(payload); err != nil {
@@ -59,6 +80,10 @@ func (b *Broker) declare(c *conn, payload []byte) error {
 	}
 	if req.Flags&protocol.DeclareFlagReset != 0 {
 		return b.positions(c, &req)
+	}
+	if req.Flags == protocol.DeclareFlagIncarnation { // no id is reused
+		c.send(new(protocol.IncarnationResult).AppendOK(nil))
+		return nil
 	}
 	for i, t := range b.topics {
 		if t.name == string(req.Topic) {
@@ -113,14 +138,53 @@ func (b *Broker) publish(c *conn, payload []byte) error {
 	if err := req.Decode(payload); err != nil {
 		return err
 	}
-	p, err := b.partition(req.TopicID, req.Partition)
+	res, err := b.store(c, &req, []record{{key: bytes.Clone(req.Key), value: bytes.Clone(req.Value)}})
+	if err == nil {
+		c.send(res.AppendOK(nil))
+		b.pumpAll()
+	}
+	return err
+}
+
+// publishBatch stores the keys and values of a batch. They are delivered singly, and without their properties.
+func (b *Broker) publishBatch(c *conn, payload []byte) error {
+	var req protocol.PubBatch
+	if err := req.Decode(payload); err != nil {
+		return err
+	}
+	h, err := batch.Validate(req.Batch, nil)
 	if err != nil {
 		return err
 	}
-	if err := b.refuse(c, &req); err != nil {
+	body, err := batch.Inflate(req.Batch, new([]byte))
+	if err != nil {
 		return err
 	}
+	records := make([]record, h.Count)
+	for i := range records {
+		var m batch.Message
+		body = body[batch.NextMessage(body, &h, &m):]
+		records[i] = record{key: bytes.Clone(m.Key), value: bytes.Clone(m.Value)}
+	}
+	first := protocol.Pub{TopicID: uint16(req.TopicID), Partition: req.Partition, ProducerID: req.ProducerID, ProducerSeq: req.ProducerSeq}
+	res, err := b.store(c, &first, records)
+	if err == nil {
+		c.send(res.AppendBatchOK(nil))
+		b.pumpAll()
+	}
+	return err
+}
+
+// store appends records, unless they are a resend. req has the address and the producer sequence of the first.
+func (b *Broker) store(c *conn, req *protocol.Pub, records []record) (protocol.PubResult, error) {
 	res := protocol.PubResult{Durability: protocol.DurabilityQuorum, LeaderEpoch: b.epoch}
+	p, err := b.partition(req.TopicID, req.Partition)
+	if err != nil {
+		return res, err
+	}
+	if err := b.refuse(c, req); err != nil {
+		return res, err
+	}
 	if req.ProducerID != 0 {
 		w := p.producers[req.ProducerID]
 		if w == nil {
@@ -129,22 +193,23 @@ func (b *Broker) publish(c *conn, payload []byte) error {
 		}
 		switch {
 		case req.ProducerSeq > w.last+1:
-			return protocol.CodeSeqGap
+			return res, protocol.CodeSeqGap
 		case req.ProducerSeq <= w.last:
 			res.Sequence, res.Flags = w.seqs[req.ProducerSeq], protocol.ResultFlagDeduplicated
 		default:
-			w.last++
-			w.seqs[w.last] = uint64(len(p.log)) + 1
+			for i := range records {
+				w.last++
+				w.seqs[w.last] = uint64(len(p.log)+i) + 1
+				records[i].producer, records[i].producerSeq = req.ProducerID, w.last
+			}
 		}
 	}
 	if res.Sequence == 0 {
-		p.log = append(p.log, record{req.ProducerID, req.ProducerSeq, bytes.Clone(req.Key), bytes.Clone(req.Value)})
-		res.Sequence = uint64(len(p.log))
+		res.Sequence = uint64(len(p.log)) + 1
+		p.log = append(p.log, records...)
 	}
 	res.CommitSeq = uint64(len(p.log))
-	c.send(res.AppendOK(nil))
-	b.pumpAll()
-	return nil
+	return res, nil
 }
 
 // refuse applies RefuseEvery, and after it the rule that later publishes of that producer get SEQ_GAP until the refused
@@ -282,6 +347,29 @@ func (b *Broker) ack(c *conn, payload []byte) error {
 	return nil
 }
 
+func (b *Broker) ackRanges(c *conn, payload []byte) error {
+	var req protocol.AckRanges
+	if err := req.Decode(payload); err != nil {
+		return err
+	}
+	cur, err := c.cursor(req.SubscriptionID, req.Partition)
+	if err != nil {
+		return err
+	}
+	var res protocol.AckRangesResult
+	for _, run := range req.Runs {
+		for i := range uint64(run.Count) {
+			if cur.inFlight[run.Sequence+i] == run.DeliveryID+i {
+				cur.finish(run.Sequence + i)
+			} else {
+				res.Unknown++
+			}
+		}
+	}
+	c.send(res.AppendOK(nil))
+	return nil
+}
+
 // nack returns a message at once, whatever the reason.
 func (b *Broker) nack(c *conn, payload []byte) error {
 	var req protocol.Nack
@@ -296,7 +384,9 @@ func (b *Broker) nack(c *conn, payload []byte) error {
 		return protocol.CodeUnknownDelivery
 	}
 	delete(cur.inFlight, req.Sequence)
-	cur.failed[req.Sequence]++
+	if req.Flags&protocol.NackFlagRelease == 0 {
+		cur.failed[req.Sequence]++
+	}
 	cur.returned = append(cur.returned, req.Sequence)
 	c.send(protocol.AppendOKEmpty(nil, protocol.OpNack))
 	b.pumpAll()
@@ -337,10 +427,10 @@ func (b *Broker) credit(c *conn, payload []byte) error {
 	case protocol.CreditAdd:
 		s.credit = min(s.window, s.credit+int(req.Count))
 		s.creditB = min(s.windowB, s.creditB+int(req.Bytes))
-	case protocol.CreditResize: // this broker does not offer it
-		return protocol.CodeMalformedPayload
+	case protocol.CreditResize:
+		s.credit, s.window = s.credit+int(req.Count)-s.window, int(req.Count)
 	}
-	res := protocol.CreditResult{GrantedCount: uint16(s.credit), GrantedBytes: uint32(max(s.creditB, 0)),
+	res := protocol.CreditResult{GrantedCount: uint16(max(s.credit, 0)), GrantedBytes: uint32(max(s.creditB, 0)),
 		OutstandingCount: uint16(s.window - s.credit), CreditEpoch: s.creditEpoch}
 	c.send(res.AppendOK(nil))
 	b.pumpAll()

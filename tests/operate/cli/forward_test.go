@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"bytes"
 	"fmt"
 	"io"
@@ -68,51 +67,20 @@ func TestAdmin_GuessedPortOfAnotherBrokerIsNotActedOn(t *testing.T) {
 	}
 }
 
-// version1Listener refuses protocol version 2, as a broker without FETCH does.
-type version1Listener struct{ net.Listener }
-
-type peekedConn struct {
-	net.Conn
-	r *bufio.Reader
-}
-
-func (c peekedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
-
-func (l version1Listener) Accept() (net.Conn, error) {
-	connect := (&protocol.Connect{Version: protocol.WireVersion}).AppendFrame(nil)
-	for {
-		nc, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		r := bufio.NewReader(nc)
-		if first, _ := r.Peek(len(connect)); bytes.Equal(first, connect) {
-			return peekedConn{nc, r}, nil
-		}
-		nc.Write(protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, protocol.OpConnect, ""))
-		nc.Close()
-	}
-}
-
-func TestVersion1_ReadsFallBackAndPropertiesAreRefused(t *testing.T) {
+func TestCommands_RefuseAnOlderBroker(t *testing.T) {
 	t.Parallel()
-	d := start(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	go forward(version1Listener{ln}, d.ClientAddr)
-	old := &harness.Daemon{ClientAddr: ln.Addr().String(), AdminAddr: d.AdminAddr}
-	run(t, old, 0, "", "topics", "create", "t", "--partitions", "2")
-	run(t, old, 0, "", "pub", "t", "bad0", "--partition", "0")
-	run(t, old, 0, "", "pub", "t", "bad1", "--partition", "1")
-	run(t, old, 4, "", "pub", "t", "tagged", "--partition", "1", "--tag", "x")
-	wantOutput(t, run(t, old, 0, "", "sub", "t", "--partition", "1", "--exit-empty"), "bad1\n")
-	reject(t, d, "t", "w", 2)
-	waitDLQ(t, d, "t", "w", 2)
-	exported := run(t, old, 0, "", "dlq", "export", "w")
-	wantCount(t, exported, `"value":"bad`, 2)
-	wantOutput(t, exported, run(t, d, 0, "", "dlq", "export", "w"))
-	wantCount(t, run(t, d, 0, "", "groups", "list"), protocol.LookPrefix, 0)
+	go func() {
+		for nc, err := ln.Accept(); err == nil; nc, err = ln.Accept() {
+			nc.Read(make([]byte, 1024))
+			nc.Write(protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, protocol.OpConnect, "")) // as 0.1.0 does
+			nc.Close()
+		}
+	}()
+	older := &harness.Daemon{ClientAddr: ln.Addr().String(), AdminAddr: ln.Addr().String()}
+	wantError(t, older, 4, "older than 0.9.0: upgrade the brokers first", "pub", "t", "x")
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -76,14 +75,16 @@ func (c Conn) Adopt(ctx context.Context, g Group, topic string, partitions int) 
 	return r, err
 }
 
-// CheckAdoption has the home g run the checks of Adopt, and returns who uses the topic. The result is nil if the home
-// is too old for that. It is a status request, so no release can take it for an adoption.
+// CheckAdoption has the home g run the checks of Adopt, and returns who uses the topic.
 func (c Conn) CheckAdoption(ctx context.Context, g Group, plain PlainTopic) (*kafkahome.TopicUsers, error) {
 	r := adoptionRoute(g, plain.Name, plain.Partitions)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
 	status, err := c.KafkaStatus(ctx, kafkahome.StatusRequest{Adoption: r.Append(nil)})
+	if err == nil && status.Adoption == nil {
+		err = refused("replica group %q did not check the topic: upgrade it to 0.9.0 or later", g.Name)
+	}
 	return status.Adoption, err
 }
 
@@ -111,14 +112,17 @@ func (r *Registry) KafkaHome() (Group, error) {
 	return r.Group(home.Group)
 }
 
+// minKafkaLevel is the feature level that a member needs. Only a group of 0.9.0 that is not finalized has a lower one.
+const minKafkaLevel = 5
+
 // checkJoins returns why a group, which has reported this status, cannot become a member.
 func (r *Registry) checkJoins(name string, status *kafkahome.Status) error {
 	switch err := r.checkTakesShares(name); {
 	case err != nil:
 		return err
-	case feature.Level(status.FeatureLevel) < feature.KafkaHome.Level:
-		return refused("replica group %q is at feature level %d, and this needs %d; upgrade it and run "+
-			"'mortarmq cluster finalize'", name, status.FeatureLevel, feature.KafkaHome.Level)
+	case status.FeatureLevel < minKafkaLevel:
+		return refused("replica group %q is at feature level %d, and this needs %d; run "+
+			"'mortarmq cluster finalize'", name, status.FeatureLevel, minKafkaLevel)
 	case status.Required && len(status.Tokens) == 0:
 		return refused("replica group %q asks clients to log in, so it needs home_token_file, with the same token in "+
 			"every replica group", name)

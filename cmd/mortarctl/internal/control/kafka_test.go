@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -58,7 +57,6 @@ func newKafkaWorld(t *testing.T) *world {
 	w := newWorld(t, "a", "h", "x", "z")
 	for _, g := range w.groups {
 		g.kafka = &kafkahome.Status{Listeners: "TLS"}
-		g.apply(&metadata.FeatureLevel{Level: uint16(feature.KafkaHome.Level)})
 	}
 	w.request(func(r *Registry) (Change, error) { return r.SetHome("h", w.groups["h"].kafkaStatus()) })
 	w.request(w.joining("a", false))

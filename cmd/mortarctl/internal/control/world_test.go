@@ -84,7 +84,7 @@ type fakeGroup struct {
 func newFakeGroup(name string, id byte) *fakeGroup {
 	g := &fakeGroup{Group: Group{Name: name, ClusterID: ClusterID{id}, Addrs: []string{name + ":7188"}},
 		state: metadata.NewState(), created: map[string]int{}, deleted: map[string]int{}}
-	g.apply(&metadata.FeatureLevel{Level: uint16(feature.SpreadTopics.Level)})
+	g.apply(&metadata.FeatureLevel{Level: uint16(feature.Newest)})
 	return g
 }
 

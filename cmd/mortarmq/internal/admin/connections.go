@@ -68,9 +68,7 @@ func (t *transport) connections(ctx context.Context, host, contains string) (lis
 			"contains": {contains}, "offset": {strconv.Itoa(len(list))}, "limit": {strconv.Itoa(connectionsPage)},
 		}
 		r, err := t.get(ctx, t.scheme+"://"+host+"/api/v1/connections?"+query.Encode())
-		if errors.Is(err, ErrNotFound) {
-			return nil, exit.Refusedf("%s does not list its connections: upgrade the broker", host)
-		} else if err != nil {
+		if err != nil {
 			return nil, err
 		}
 		var page struct{ Connections []Connection }

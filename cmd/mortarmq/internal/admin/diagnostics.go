@@ -108,7 +108,7 @@ func (n *nodeCollector) fetch(ctx context.Context, takes time.Duration, paths ma
 }
 
 // Err returns why the first missing file is missing, or nil. A file that a node does not have is no failure: it may
-// have no stall trace, have its metrics disabled, or run an older release.
+// have no stall trace, or have its metrics disabled.
 func (n *NodeFiles) Err() error {
 	for _, file := range slices.Sorted(maps.Keys(n.Errors)) {
 		err := n.Errors[file]

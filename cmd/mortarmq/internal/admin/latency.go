@@ -23,9 +23,7 @@ func latencyPath(topic string, duration, target time.Duration) string {
 	if topic != "" {
 		query.Set("topic", topic)
 	}
-	if target != diagnosis.DefaultTarget { // 0.7.0 refuses the parameter
-		query.Set("target_ms", strconv.FormatFloat(float64(target.Microseconds())/1000, 'f', -1, 64))
-	}
+	query.Set("target_ms", strconv.FormatFloat(float64(target.Microseconds())/1000, 'f', -1, 64))
 	return "/api/v1/latency?" + query.Encode()
 }
 
@@ -38,7 +36,7 @@ func (c Client) Latency(
 		return nil, err
 	}
 	web.token = sync.OnceValues(web.token) // its file may be a pipe
-	host, err := c.findMeasuringNode(ctx, web, target != diagnosis.DefaultTarget)
+	host, err := c.findMeasuringNode(ctx, web)
 	if err != nil {
 		return nil, err
 	}
@@ -64,8 +62,8 @@ func (c Client) Latency(
 	return report, nil
 }
 
-// findMeasuringNode returns the first admin address to show that it is up and can measure latency.
-func (c Client) findMeasuringNode(ctx context.Context, web *transport, hasTarget bool) (string, error) {
+// findMeasuringNode returns the first admin address to show that it is up.
+func (c Client) findMeasuringNode(ctx context.Context, web *transport) (string, error) {
 	hosts, err := c.inv.AdminHosts()
 	if err != nil {
 		return "", err
@@ -79,25 +77,17 @@ func (c Client) findMeasuringNode(ctx context.Context, web *transport, hasTarget
 	results := make(chan result, len(hosts))
 	for _, host := range hosts {
 		go func() {
-			r, err := web.get(ctx, web.scheme+"://"+host+"/api/v1/latency/counters")
-			var counters diagnosis.LatencyCounters
-			if err == nil && hasTarget && json.Unmarshal(r.body, &counters) == nil && counters.Waits == nil {
-				err = exit.Refusedf("%s runs 0.7.0, which has no --target: upgrade the broker", host)
-			}
+			_, err := web.get(ctx, web.scheme+"://"+host+"/api/v1/latency/counters")
 			results <- result{host, err}
 		}()
 	}
 	var problems []error
 	for range hosts {
-		switch r := <-results; {
-		case r.err == nil:
+		r := <-results
+		if r.err == nil {
 			return r.host, nil
-		case errors.Is(r.err, ErrNotFound):
-			problems = append(problems, exit.Refusedf(
-				"%s runs a release before 0.7.0, which cannot diagnose latency: upgrade the broker", r.host))
-		default:
-			problems = append(problems, r.err)
 		}
+		problems = append(problems, r.err)
 	}
 	if i := slices.IndexFunc(problems, exit.HasCode); i >= 0 {
 		return "", problems[i]

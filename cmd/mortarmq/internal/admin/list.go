@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -16,16 +15,12 @@ import (
 type Listing[T any] struct {
 	Scope
 	Rows []T
-	// Unsized means that the broker is too old to report the sizes of its topics.
-	Unsized bool
 	// stale says why the rows come from a follower; see FetchNewest.
 	stale string
 }
 
 func (l *Listing[T]) UnmarshalJSON(text []byte) error {
-	err := json.Unmarshal(text, &l.Rows)
-	l.Unsized = len(l.Rows) > 0 && !bytes.Contains(text, []byte(`"disk_bytes":`))
-	return err
+	return json.Unmarshal(text, &l.Rows)
 }
 
 // PrintListing prints each element of l as a row, and reports what l lacks.

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"sync"
 
@@ -92,9 +91,7 @@ func askNode(ctx context.Context, web *transport, host string) *NodeReport {
 		r.Err = get("/leader", &r.Leader)
 	}
 	if r.Err == nil {
-		if err := get("/nodes", &r.Peers); !errors.Is(err, ErrNotFound) { // older brokers lack the route
-			r.Err = err
-		}
+		r.Err = get("/nodes", &r.Peers)
 	}
 	return r
 }

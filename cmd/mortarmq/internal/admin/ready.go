@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -84,9 +83,6 @@ func probeAll(ctx context.Context, web *transport, hosts []string) error {
 
 func probe(ctx context.Context, web *transport, host string) error {
 	r, err := web.get(ctx, web.scheme+"://"+host+"/readyz")
-	if errors.Is(err, ErrNotFound) { // older brokers lack the route
-		r, err = web.get(ctx, web.scheme+"://"+host+"/healthz")
-	}
 	return explain(host, r, err)
 }
 

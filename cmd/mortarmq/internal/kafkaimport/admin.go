@@ -74,7 +74,7 @@ func parseStatus(tags *kmsg.Tags) (importwire.Status, error) {
 	status, err := importwire.ParseStatus(encoded)
 	switch {
 	case err != nil:
-		return status, exit.Refusedf("the broker at --to cannot import: it must be a MortarMQ newer than 0.4.0; %s",
+		return status, exit.Refusedf("the broker at --to cannot import: it must be MortarMQ 0.9.0 or later; %s",
 			checkSides)
 	case !status.Enabled:
 		return status, exit.Refusedf(`importing needs feature level 5: run "mortarmq cluster finalize"`)
@@ -154,7 +154,7 @@ func (c *cluster) raiseStarts(ctx context.Context, node int32, starts map[partit
 	return nil
 }
 
-// nativeGroups returns the native groups and work queues of a topic in MortarMQ. Release 0.5.0 reports none.
+// nativeGroups returns the native groups and work queues of a topic in MortarMQ.
 func (c *cluster) nativeGroups(ctx context.Context, node int32, name string) (names []string, err error) {
 	r := kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
 	r.UnknownTags.Set(importwire.GroupsTag, nil)

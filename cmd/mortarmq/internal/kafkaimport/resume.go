@@ -16,7 +16,7 @@ func (m *move) checkSharedHistory(ctx context.Context, p partition, start, end i
 	source := newReader(m.kafka, m.retry, p, ours.offset, ours.offset+1)
 	theirs, err := source.next(ctx)
 	if theirs != nil && theirs.attributes&appendTimeFlag != 0 {
-		theirs.timeMs = ours.timeMs // below feature level 6, the copy may have another
+		theirs.timeMs = ours.timeMs // a copy that was stored below feature level 6 may have another
 	}
 	switch {
 	case err != nil:

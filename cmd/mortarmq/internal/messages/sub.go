@@ -54,9 +54,8 @@ var spareAfter = 8 * time.Second
 const subHelp = `Read messages until interrupted, as a member of a consumer group or without one.
 
 Without --group, sub changes nothing on the broker. Like a group, it leaves out cancelled messages. It holds
-delayed ones in memory until they are due, and pauses when they take 256 MiB. With --exec, or on a broker of
-the first release, it uses a temporary group. If sub is killed, that group (mortarmq.look.*) remains; remove
-it with 'groups delete'.
+delayed ones in memory until they are due, and pauses when they take 256 MiB. With --exec, it uses a temporary
+group. If sub is killed, that group (mortarmq.look.*) remains; remove it with 'groups delete'.
 
 --last N starts with the N messages that were stored last, over all partitions or in --partition, oldest
 first. They may take 256 MiB. New messages follow, unless you add --exit-empty.
@@ -239,15 +238,12 @@ func sub(ctx context.Context, inv *invocation.Invocation, o *subOptions) error {
 	}
 	defer c.Close()
 	if o.group == "" && o.exec.command == "" {
-		switch r, err := openReader(ctx, inv, c, o); {
-		case err == nil:
-			defer r.Close()
-			return peek(ctx, inv, c, r, o, newPrinter(inv.Stdout, format))
-		case !errors.Is(err, client.ErrBrokerTooOld):
+		r, err := openReader(ctx, inv, c, o)
+		if err != nil {
 			return err
-		case o.last > 0:
-			return exit.Refusedf("the broker is too old for --last: upgrade it, or use --from")
 		}
+		defer r.Close()
+		return peek(ctx, inv, c, r, o, newPrinter(inv.Stdout, format))
 	}
 	return subAsMember(ctx, inv, c, o, opts, format)
 }

@@ -9,11 +9,10 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// tempGroupPrefix begins the name of a temporary group, which sub and dlq use where a Reader cannot serve. A command
+// tempGroupPrefix begins the name of a temporary group, which sub uses where a Reader cannot serve. A command
 // that is killed leaves its group behind, which is harmless.
 const tempGroupPrefix = protocol.LookPrefix
 
@@ -32,43 +31,6 @@ func deleteTempGroup(ctx context.Context, inv *invocation.Invocation, c *client.
 		inv.Note("could not delete the temporary group (%v); remove it with: mortarmq groups delete %s --topic '%s'",
 			err, group, topic)
 	}
-}
-
-// ReadThroughGroup reads a range of a one-partition topic on a broker without FETCH, in order unless a connection is
-// lost.
-func ReadThroughGroup(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic string,
-	from, last uint64, visit func(client.StoredMessage) error) error {
-	group, exists := newTempGroup(), false
-	defer deleteTempGroup(ctx, inv, c, topic, group, &exists)
-	at := client.Earliest()
-	if from > 1 {
-		at = client.AtSequence(from)
-	}
-	if _, err := beginGroup(ctx, inv, c, topic, group, at, tempGroupSettings); err != nil {
-		return err
-	}
-	exists = true
-	k, err := consume(ctx, inv, c, topic, group, client.ConsumerOptions{})
-	if err != nil {
-		return err
-	}
-	defer func() {
-		ctx, cancel := cleanupContext(ctx, inv)
-		defer cancel()
-		_ = k.Close(ctx)
-	}()
-	var seen ranges // after a lost connection, messages are redelivered out of order
-	return dlq.Consume(ctx, k, inv.Timeout, func(m *client.Message) error {
-		defer func() { _ = m.Ack() }() // returns the credit
-		if m.Sequence > last || !seen.add(m.Sequence) {
-			return dlq.Skip
-		}
-		err := visit(stored(m))
-		if err == nil && len(seen.runs) == 1 && seen.runs[0].last == last {
-			err = dlq.Stop
-		}
-		return err
-	})
 }
 
 // cleanupTimeout bounds the cleanup at the end of a command.

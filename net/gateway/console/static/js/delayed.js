@@ -61,8 +61,8 @@ export class DelayedList {
       page = await get(this.route, this.signal,
         { ...this.#start, match: this.#match, limit: pageSize, value_bytes: valueBytes });
     } catch (error) {
-      // Without the consume grant, each attempt would add to the audit log. With 404, the leader is of an earlier
-      // release, or the page reports that the group is gone.
+      // Without the consume grant, each attempt would add to the audit log. With 404, the page reports that the
+      // group is gone.
       this.#unavailable = [403, 404].includes(statusOf(error));
       this.element.hidden = this.#unavailable;
       throw error;

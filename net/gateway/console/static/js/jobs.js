@@ -97,7 +97,7 @@ export function jobList(route, signal, show) {
   const list = live(signal, async () => {
     /** @type {Page | undefined} */
     const page = await get(route, signal, { ...start, limit: pageSize }).catch((error) => {
-      // With 404, the leader is of an earlier release, or the page reports that the group is gone.
+      // With 404, the page reports that the group is gone.
       if (!(error instanceof Refusal) || error.status !== 404) throw error;
     });
     if (!page?.total) {

@@ -15,7 +15,6 @@ export interface Cluster {
   feature_level: number;
   connections: number;
   nodes: ClusterNode[];
-  // A leader of release 0.4.0 has none of the optional fields.
   listeners?: Listeners;
   disk_free_bytes?: number;
   devices?: Device[];
@@ -205,8 +204,7 @@ export interface Group {
   topic: string;
   state: string;
   due: number;
-  /** A leader of release 0.4.0 does not report it. */
-  total_lag?: number;
+  total_lag: number;
   lag_ms?: number;
   in_flight: number;
   waiting: number;

@@ -51,8 +51,7 @@ export const dueText = (g) => ("due" in g ? count(g.due) : kafkaLag(g));
 
 /** @param {ListedGroup} g */
 export function totalLag(g) {
-  if (!("due" in g)) return kafkaLag(g);
-  return g.total_lag === undefined ? muted("–") : count(g.total_lag);
+  return "due" in g ? count(g.total_lag) : kafkaLag(g);
 }
 
 /** @param {{lag_ms?: number}} position a group or one of its partitions */
@@ -105,8 +104,7 @@ export async function allGroups(signal, query) {
   const offset = Number(query.offset ?? 0);
   const end = offset + Number(query.limit);
   const { kafkaSort, figure } = orders[String(query.sort)] ?? orders.name;
-  const kafka = await firstGroups("/kafka-groups", signal, { ...query, sort: kafkaSort }, end)
-    .catch(() => firstGroups("/kafka-groups", signal, { ...query, sort: "" }, Infinity)); // a leader of release 0.3.0 cannot sort them
+  const kafka = await firstGroups("/kafka-groups", signal, { ...query, sort: kafkaSort }, end);
   if (!kafka.total) return get("/groups", signal, query);
   const native = await firstGroups("/groups", signal, query, end);
   const groups = [...native.groups, ...kafka.groups]
