@@ -68,9 +68,10 @@ func checkRun(t *testing.T, cfg *Config) []results.Sample {
 
 func TestSoakRun_MeasuresEveryKindOfLoad(t *testing.T) {
 	testsize.Soak(t)
-	cfg := briefConfig(t, "publish-100b-keyed", rows.SingleRow, rows.DeliveryRow(2000), rows.LargeBacklogRow, "publish-1k-far", "quiet-topic",
-		"idle-memory", rows.PeakRow, "transactions-100")
-	cfg.Systems = []string{systems.Floor, systems.Batch, systems.Mortard, systems.Franz, systems.Sendfile, systems.BaseBatch}
+	cfg := briefConfig(t, "publish-100b-keyed", rows.SingleRow, rows.DeliveryRow(2000), rows.LargeBacklogRow,
+		"publish-1k-far", "quiet-topic", "idle-memory", rows.PeakRow, "transactions-100")
+	cfg.Systems = []string{systems.Floor, systems.Batch, systems.Mortard, systems.Franz, systems.Sendfile,
+		systems.BaseBatch}
 	for _, s := range checkRun(t, cfg) {
 		if want := uint64(cfg.BacklogBytes / 1024); s.Row == rows.LargeBacklogRow && s.Messages%want != 0 {
 			t.Errorf("%s read %d messages, which is no multiple of the backlog's %d", s.System, s.Messages, want)

@@ -39,7 +39,8 @@ func TestSteps_FollowThePlanOfTheComparison(t *testing.T) {
 			t.Errorf("%s: publish-1k has %s, and all turns take %.0f s", tt.name, got, seconds)
 		}
 	}
-	if few, many := overviewPlan(2)[rows.ShardsRow], overviewPlan(8)[rows.ShardsRow]; few.rounds > 0 || len(many.entrants) != 3 {
+	few, many := overviewPlan(2)[rows.ShardsRow], overviewPlan(8)[rows.ShardsRow]
+	if few.rounds > 0 || len(many.entrants) != 3 {
 		t.Errorf("two CPUs try %v, and eight %v", few.entrants, many.entrants)
 	}
 }

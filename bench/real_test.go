@@ -18,9 +18,9 @@ func TestArena_RealJavaBrokers(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("starts Kafka and RocketMQ; MORTARMQ_PEER_TESTS=1 runs it")
 	}
-	cfg := briefConfig(t, rows.SmallRow, rows.SingleRow, rows.DeliveryRow(2000), rows.LargeBacklogRow, rows.ClusterRow, "transactions-100",
-		"publish-5000", "publishers-1000", "groups-50", "partitions-1000",
-		"beside-100mb", "java-lz4", "java-zstd", "java-lz4-20000")
+	cfg := briefConfig(t, rows.SmallRow, rows.SingleRow, rows.DeliveryRow(2000), rows.LargeBacklogRow, rows.ClusterRow,
+		"transactions-100", "publish-5000", "publishers-1000", "groups-50", "partitions-1000", "beside-100mb",
+		"java-lz4", "java-zstd", "java-lz4-20000")
 	cfg.Systems = slices.DeleteFunc(systems.Peers(), func(name string) bool { return !systems.IsJavaBroker(name) })
 	cfg.Required = cfg.Systems
 	checkRun(t, cfg)

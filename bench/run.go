@@ -34,8 +34,8 @@ func ServeAsChild() {
 	})
 }
 
-// Run measures everything that cfg asks for and returns the samples in the order in which they were taken. Progress goes
-// to log. It holds the machine's benchmark lock meanwhile.
+// Run measures everything that cfg asks for and returns the samples in the order in which they were taken. Progress
+// goes to log. It holds the machine's benchmark lock meanwhile.
 func Run(ctx context.Context, cfg *Config, log io.Writer) ([]results.Sample, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err

@@ -1,3 +1,4 @@
+// Package host starts the brokers of the benchmark, with their disks and links, and reads what they have used.
 package host
 
 import (

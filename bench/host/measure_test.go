@@ -17,12 +17,15 @@ func TestSumMetrics_AddsUpOverLabels(t *testing.T) {
 }
 
 func TestBetween_GivesCPUSplitAndCountersPerMessage(t *testing.T) {
-	a := &reading{broker: harness.Usage{User: time.Second}, busy: 10, idle: 5, stolen: 1, counters: map[string]float64{"rounds": 100}}
-	b := &reading{broker: harness.Usage{User: 3 * time.Second, System: time.Second, PeakRSS: 7}, self: harness.Usage{User: 2 * time.Second}, busy: 16, idle: 6, stolen: 1.5,
+	a := &reading{broker: harness.Usage{User: time.Second}, busy: 10, idle: 5, stolen: 1,
+		counters: map[string]float64{"rounds": 100}}
+	b := &reading{broker: harness.Usage{User: 3 * time.Second, System: time.Second, PeakRSS: 7},
+		self: harness.Usage{User: 2 * time.Second}, busy: 16, idle: 6, stolen: 1.5,
 		counters: map[string]float64{"rounds": 300}}
 	s := results.Sample{Messages: 1000}
 	between(&s, a, b)
-	if want := (results.CPUSplit{BrokerUser: 2, BrokerSystem: 1, GeneratorUser: 2, Other: 1, Idle: 1, Stolen: 0.5}); *s.CPU != want {
+	want := results.CPUSplit{BrokerUser: 2, BrokerSystem: 1, GeneratorUser: 2, Other: 1, Idle: 1, Stolen: 0.5}
+	if *s.CPU != want {
 		t.Errorf("the split is %+v, want %+v", *s.CPU, want)
 	}
 	if s.PerMessage["rounds"] != 0.2 || s.PeakRSSBytes != 7 || s.CPUSecondsPerMillion != 3000 {

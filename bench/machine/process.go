@@ -1,3 +1,5 @@
+// Package machine reads what Linux reports of processes, CPUs and disks, and probes the machine for pauses and slow
+// flushes.
 package machine
 
 import (
@@ -74,13 +76,14 @@ func Switches(pid int) (voluntary, involuntary uint64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+	sums := map[string]*uint64{"voluntary_ctxt_switches:": &voluntary, "nonvoluntary_ctxt_switches:": &involuntary}
 	for _, f := range files {
 		text, err := os.ReadFile(f)
 		if err != nil {
 			continue // the thread has ended
 		}
 		for line := range bytes.Lines(text) {
-			for name, sum := range map[string]*uint64{"voluntary_ctxt_switches:": &voluntary, "nonvoluntary_ctxt_switches:": &involuntary} {
+			for name, sum := range sums {
 				if v, ok := bytes.CutPrefix(line, []byte(name)); ok {
 					n, _ := strconv.ParseUint(string(bytes.TrimSpace(v)), 10, 64) // the kernel writes numbers
 					*sum += n
@@ -106,7 +109,7 @@ func PreciseTimers() {
 		return
 	}
 	for _, t := range tasks {
-		// Where it is not permitted the figures are a little higher for echo and broker alike.
+		// Where it is not permitted the figures are a little higher for every system.
 		_ = os.WriteFile("/proc/"+t.Name()+"/timerslack_ns", []byte("1"), 0)
 	}
 }

@@ -39,8 +39,8 @@ func profileExt(kind string) string {
 	}
 }
 
-// profiler fetches profiles of a broker while it is under load: a CPU profile for half of the time, block and mutex for a
-// quarter, then a trace of a second, and what the heap holds at the end.
+// profiler fetches profiles of a broker while it is under load: a CPU profile for half of the time, block and mutex
+// for a quarter, then a trace of a second, and what the heap holds at the end.
 type profiler struct {
 	d    *harness.Daemon
 	list profiles
@@ -124,8 +124,9 @@ const (
 	summaryName  = "profiles.md"
 )
 
-// summarize writes, when nothing is measured any more, the stacks of every CPU, block and mutex profile in the folded form
-// that flame graph tools read ("a;b;c value"), and profiles.md with the functions at the top. binary is the broker's.
+// summarize writes, when nothing is measured any more, the stacks of every CPU, block and mutex profile in the folded
+// form that flame graph tools read ("a;b;c value"), and profiles.md with the functions at the top. binary is the
+// broker's.
 func summarize(binary, out string, list []profiles) error {
 	f, err := os.Create(filepath.Join(out, summaryName))
 	if err != nil {
@@ -149,7 +150,8 @@ func summarize(binary, out string, list []profiles) error {
 }
 
 // sampleTypes names the value that is summarized for each kind of profile.
-var sampleTypes = map[string]string{"cpu": "cpu", "allocs": "alloc_objects", "heap": "inuse_space", "block": "delay", "mutex": "delay"}
+var sampleTypes = map[string]string{"cpu": "cpu", "allocs": "alloc_objects", "heap": "inuse_space", "block": "delay",
+	"mutex": "delay"}
 
 func (p *profiles) summary(w io.Writer, kind string) error {
 	data, err := os.ReadFile(p.path(kind))

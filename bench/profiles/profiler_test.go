@@ -43,7 +43,8 @@ func TestReadStacks_FoldsStacks(t *testing.T) {
 	if err != nil || len(stacks) != 3 {
 		t.Fatalf("%+v, %v", stacks, err)
 	}
-	if s := stacks[0]; s.value != 30e6 || !slices.Equal(s.frames, []string{"engine.(*shard).loop", "runtime.futexwakeup", "runtime.futex"}) {
+	if s := stacks[0]; s.value != 30e6 || !slices.Equal(s.frames,
+		[]string{"engine.(*shard).loop", "runtime.futexwakeup", "runtime.futex"}) {
 		t.Errorf("got %+v", s)
 	}
 	if s := stacks[1]; s.value != 1e9 || s.frames[1] != "protocol.Decode" {

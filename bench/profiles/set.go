@@ -1,3 +1,4 @@
+// Package profiles takes Go's profiles of a broker under load, and summarizes them.
 package profiles
 
 import (

@@ -38,6 +38,7 @@ func TestBusiestThreadTable_EstimatesTheRateOfOneShard(t *testing.T) {
 
 func TestAgainstBase_ComparesTheBusiestThread(t *testing.T) {
 	table := againstBase.table(results.Groups(slices.Concat(
-		withThread(rows.LargeRow, systems.Mortard, 0.4, 1), withThread(rows.LargeRow, systems.OnBase[systems.Mortard], 0.5, 1))))
+		withThread(rows.LargeRow, systems.Mortard, 0.4, 1),
+		withThread(rows.LargeRow, systems.OnBase[systems.Mortard], 0.5, 1))))
 	wantAll(t, table.Markdown(), "thread s/GB", "0.80")
 }

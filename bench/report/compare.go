@@ -27,8 +27,8 @@ var (
 	againstFloor = comparison{"Against the floor", systems.Product, benchreport.Floor, eachClient(systems.Floor)}
 	againstBase  = comparison{"Against the base", systems.Product, "Base", systems.OnBase}
 	againstKafka = comparison{"Against Kafka, which does not flush", systems.Product, "Kafka", map[string]string{
-		systems.Batch: systems.Kafka, systems.Mortard: systems.Kafka, systems.Franz: systems.Kafka, systems.Sendfile: systems.Kafka,
-		systems.TLS: systems.KafkaTLS, systems.Java: systems.KafkaJava}}
+		systems.Batch: systems.Kafka, systems.Mortard: systems.Kafka, systems.Franz: systems.Kafka,
+		systems.Sendfile: systems.Kafka, systems.TLS: systems.KafkaTLS, systems.Java: systems.KafkaJava}}
 	againstFlushingKafka = comparison{"Against Kafka with flush.messages=1", systems.Product, "Kafka",
 		eachClient(systems.KafkaFlush)}
 
@@ -36,7 +36,8 @@ var (
 		{"Against RocketMQ with ASYNC_FLUSH", systems.Product, "RocketMQ", eachClient(systems.RocketMQ)},
 		{"Against RocketMQ with SYNC_FLUSH", systems.Product, "RocketMQ", eachClient(systems.RocketMQFlush)},
 		{"Against NATS JetStream with sync_interval always", systems.Product, "NATS", eachClient(systems.NATS)},
-		{"The cost of TLS", "TLS", "Plain", map[string]string{systems.TLS: systems.Mortard, systems.PeerTLS: systems.Mortard}},
+		{"The cost of TLS", "TLS", "Plain", map[string]string{systems.TLS: systems.Mortard,
+			systems.PeerTLS: systems.Mortard}},
 		{"Backlogs from followers", "Default", "Leader only",
 			map[string]string{systems.Batch: systems.LeaderBatch, systems.Mortard: systems.Leader}},
 		{"Shards on a modelled device, not a disk", "8 shards", "1 shard",

@@ -62,7 +62,8 @@ func idleClientsTable(list []*results.Group) benchreport.Table {
 
 // electionRemark says in how many turns one election was not enough.
 func electionRemark(g *results.Group) string {
-	repeated := slices.DeleteFunc(slices.Clone(g.Samples), func(s *results.Sample) bool { return s.Values[rows.ElectionsKey] <= 1 })
+	repeated := slices.DeleteFunc(slices.Clone(g.Samples),
+		func(s *results.Sample) bool { return s.Values[rows.ElectionsKey] <= 1 })
 	if len(repeated) == 0 {
 		return ""
 	}

@@ -20,7 +20,8 @@ func TestUpdatePage_ShowsTheMedianAndTheLongestFailover(t *testing.T) {
 		turn("fault-silent-lease-200", map[string]float64{"go_ms": 310, rows.ElectionsKey: 1}),
 		turn("fault-silent-lease-200", map[string]float64{"go_ms": 620, rows.ElectionsKey: 2}),
 		turn("fault-silent-lease-200", map[string]float64{"go_ms": 300, rows.ElectionsKey: 1}),
-		turn(rows.IdleClientsRow, map[string]float64{rows.IdleCPUKey: 120, rows.IdleMemoryKey: 800, rows.IdleRecoveredKey: 3000}),
+		turn(rows.IdleClientsRow, map[string]float64{rows.IdleCPUKey: 120, rows.IdleMemoryKey: 800,
+			rows.IdleRecoveredKey: 3000}),
 	}
 	wantAll(t, strings.Join(strings.Fields(updated(t, "perf.md", page, samples)), " "),
 		"| Silent | 200 | MortarMQ | 310 (620) |", "second election in 1 of 3", "| MortarMQ | 120 | 800 | 3,000 | |")

@@ -15,7 +15,8 @@ import (
 )
 
 // faultTurns returns turns with a baseline of 2 ms, as they are read from a file of results.
-func faultTurns(t *testing.T, system string, rounds int, latency time.Duration, outcome results.FaultOutcome) []results.Sample {
+func faultTurns(t *testing.T, system string, rounds int, latency time.Duration, outcome results.FaultOutcome,
+) []results.Sample {
 	t.Helper()
 	constant := func(d time.Duration) *results.Quantiles {
 		h := load.NewHistogram()

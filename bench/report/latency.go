@@ -45,8 +45,8 @@ func (l *latencyLine) paused() bool { return l.pauses.Explain(l.At(99)) }
 // noisePercent returns the share of the time that the host withheld, by the measure that saw more of it.
 func (l *latencyLine) noisePercent() float64 { return max(l.pauses.LostPercent(), l.steal.percent()) }
 
-// noisy reports whether the host must have raised the p99, by however little, although no pauses explain it. A host that
-// withholds this much CPU time may also delay the virtual disk.
+// noisy reports whether the host must have raised the p99, by however little, although no pauses explain it. A host
+// that withholds this much CPU time may also delay the virtual disk.
 func (l *latencyLine) noisy() bool { return l.noisePercent() >= noisyPercent && !l.paused() }
 
 func (l *latencyLine) remark() string {

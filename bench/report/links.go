@@ -15,7 +15,8 @@ var (
 	againstOneShard = comparison{"Four shards against one, on three nodes", "4 shards", "1 shard",
 		map[string]string{systems.ShardsPrefix + "4": systems.ShardsPrefix + "1"}}
 	shardsAgainstBase = comparison{"Against the base with as many shards", systems.Product, "Base",
-		map[string]string{systems.ShardsPrefix + "1": systems.BaseShardsPrefix + "1", systems.ShardsPrefix + "4": systems.BaseShardsPrefix + "4"}}
+		map[string]string{systems.ShardsPrefix + "1": systems.BaseShardsPrefix + "1",
+			systems.ShardsPrefix + "4": systems.BaseShardsPrefix + "4"}}
 )
 
 // linkTables returns the comparisons of those results that belong to the link rows.

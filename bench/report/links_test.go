@@ -28,7 +28,8 @@ func TestUpdatePage_ComparesFourShardsWithOneAndWithTheBase(t *testing.T) {
 }
 
 func TestUpdatePage_RefusesAShortenedRunOfLinks(t *testing.T) {
-	err := UpdatePage(tempPage(t, "perf.md", linksPage), &results.Environment{}, linkTurns(systems.ShardsPrefix+"1", 5, 100))
+	err := UpdatePage(tempPage(t, "perf.md", linksPage), &results.Environment{},
+		linkTurns(systems.ShardsPrefix+"1", 5, 100))
 	if err == nil || !strings.Contains(err.Error(), "too few or too short turns") {
 		t.Errorf("got %v", err)
 	}

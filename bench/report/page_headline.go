@@ -80,7 +80,8 @@ func (h headline) checkWhole() error {
 		}
 		lines := []latencyLine{pooledLatency(g, wholeLatency), pooledLatency(g.Repeat, wholeLatency)}
 		lines[0].row, lines[1].row = r, r
-		if err := requireExtent(lines, rows.HeadlineTurns, rows.HeadlineTurns*int64(r.Job.Messages(r.TurnLength))); err != nil {
+		messages := rows.HeadlineTurns * int64(r.Job.Messages(r.TurnLength))
+		if err := requireExtent(lines, rows.HeadlineTurns, messages); err != nil {
 			return err
 		}
 	}

@@ -81,9 +81,11 @@ func TestReadme_HasOnlyComparisonsThatHold(t *testing.T) {
 func TestUpdatePage_ARunLeavesTheSectionsOfOtherRowsAlone(t *testing.T) {
 	names := []string{"delivery", "latency", "throughput", "floor", "kafka", "kafka-flushing", "losses"}
 	for want, samples := range map[string][]results.Sample{
-		"delivery":         delivered(1000, systems.Mortard, 2, 0),
-		"throughput floor": slices.Concat(rates(rows.LargeRow, systems.Floor, 2, 2, 2), rates(rows.LargeRow, systems.Batch, 1, 1, 1)),
-		"kafka losses":     slices.Concat(rates(rows.SmallRow, systems.Kafka, 2, 2, 2), rates(rows.SmallRow, systems.Batch, 1, 1, 1)),
+		"delivery": delivered(1000, systems.Mortard, 2, 0),
+		"throughput floor": slices.Concat(rates(rows.LargeRow, systems.Floor, 2, 2, 2),
+			rates(rows.LargeRow, systems.Batch, 1, 1, 1)),
+		"kafka losses": slices.Concat(rates(rows.SmallRow, systems.Kafka, 2, 2, 2),
+			rates(rows.SmallRow, systems.Batch, 1, 1, 1)),
 		"kafka-flushing": slices.Concat(rates(rows.LargeRow, systems.KafkaFlush, 2, 2, 2),
 			rates(rows.LargeRow, systems.Batch, 1, 1, 1)),
 	} {

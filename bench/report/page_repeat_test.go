@@ -75,7 +75,8 @@ func TestTwoRuns_HeadlineHasTheSmallerLeadAndOnlyRepeatedClaims(t *testing.T) {
 }
 
 func TestTwoRuns_ALeadInThroughputMustRepeat(t *testing.T) {
-	kafka := slices.Concat(rates(rows.SmallRow, systems.Kafka, 10, 10, 10), rates(rows.LargeRow, systems.Kafka, 10, 10, 10))
+	kafka := slices.Concat(rates(rows.SmallRow, systems.Kafka, 10, 10, 10),
+		rates(rows.LargeRow, systems.Kafka, 10, 10, 10))
 	page := updatedFromTwo(t, pageWith("kafka"),
 		runAt(1, kafka, rates(rows.SmallRow, systems.Batch, 90, 90, 90), rates(rows.LargeRow, systems.Batch, 10, 10, 10)),
 		runAt(2, kafka, rates(rows.SmallRow, systems.Batch, 20, 20, 20), rates(rows.LargeRow, systems.Batch, 15, 15, 15)))
@@ -92,8 +93,9 @@ func TestTwoRuns_MustBeWholeAndAlike(t *testing.T) {
 		"the same run":        UpdatePageFromTwoRuns(path, whole, whole),
 		"different commits":   UpdatePageFromTwoRuns(path, whole, later),
 		"differ in the turns": UpdatePageFromTwoRuns(path, whole, runAt(2, steady, stall[1:])),
-		"has no result":       UpdatePageFromTwoRuns(path, runAt(1, steady[rows.HeadlineTurns:]), runAt(2, steady[rows.HeadlineTurns:])),
-		"only 4 turns":        UpdatePageFromTwoRuns(path, runAt(1, steady[1:], stall), runAt(2, steady[1:], stall)),
+		"has no result": UpdatePageFromTwoRuns(path, runAt(1, steady[rows.HeadlineTurns:]),
+			runAt(2, steady[rows.HeadlineTurns:])),
+		"only 4 turns": UpdatePageFromTwoRuns(path, runAt(1, steady[1:], stall), runAt(2, steady[1:], stall)),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

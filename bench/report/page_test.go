@@ -46,7 +46,8 @@ func comparedSamples() []results.Sample {
 		cold[i].Unsteady = true
 	}
 	return slices.Concat(
-		rates(rows.SmallRow, systems.Batch, 20, 40, 80), rates(rows.SmallRow, systems.Kafka, 10, 20, 40), // the ranges overlap
+		// The ranges overlap.
+		rates(rows.SmallRow, systems.Batch, 20, 40, 80), rates(rows.SmallRow, systems.Kafka, 10, 20, 40),
 		rates(rows.SmallRow, systems.Franz, 5, 10, 20),
 		rates(rows.LargeRow, systems.Batch, 20, 40, 50), rates(rows.LargeRow, systems.Kafka, 21, 20, 21),
 		rates("publish-100b-keyed", systems.Batch, 90, 91), rates("publish-100b-keyed", systems.Kafka, 10, 11),

@@ -39,8 +39,10 @@ const steadyPage = "<!-- begin steady -->\n<!-- end steady -->\n" +
 	"<!-- begin delivery -->\nthe short run\n<!-- end delivery -->\n"
 
 func TestUpdatePage_KeepsSteadyRatiosWithinARun(t *testing.T) {
-	first := runAt(1, []results.Sample{steadyTurnOf("steady-4", systems.Mortard, 1), steadyTurnOf("steady-10000", systems.Mortard, 3)})
-	second := runAt(2, []results.Sample{steadyTurnOf("steady-1000", systems.Mortard, 2), steadyTurnOf("steady-4", systems.Kafka, 4)})
+	first := runAt(1, []results.Sample{steadyTurnOf("steady-4", systems.Mortard, 1),
+		steadyTurnOf("steady-10000", systems.Mortard, 3)})
+	second := runAt(2, []results.Sample{steadyTurnOf("steady-1000", systems.Mortard, 2),
+		steadyTurnOf("steady-4", systems.Kafka, 4)})
 	first.Env.Command, second.Env.Command = "mortarbench --rows a", "mortarbench --rows b"
 	path := tempPage(t, "perf.md", steadyPage)
 	if err := UpdatePageFromRuns(path, first, second); err != nil {

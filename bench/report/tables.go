@@ -74,7 +74,8 @@ func throughputTable(list []*results.Group) benchreport.Table {
 			use, limit = fmt.Sprintf("%.0f%%", 100*u.disk), u.limit(g.System == systems.Floor)
 		}
 		t.Rows = append(t.Rows,
-			[]string{r.Title, r.TitleOf(g.System), median(results.MsgsPerSec), median(results.MBPerSec), median(results.CPUPerGB), use, limit})
+			[]string{r.Title, r.TitleOf(g.System), median(results.MsgsPerSec), median(results.MBPerSec),
+				median(results.CPUPerGB), use, limit})
 	})
 	return t
 }

@@ -43,7 +43,8 @@ func traceCells(r *rows.Row, s *results.Sample) []string {
 		number(s.Latency.P99 / 1e3), number(s.Latency.Max / 1e3), offset(t.SlowestAt), slow,
 		number(t.MeanFlushSeconds * 1e3), number(t.LongestFlushAboveSeconds * 1e3),
 		number(t.MeanPublishSeconds * 1e3), number(t.LongestPublishAboveSeconds * 1e3),
-		fmt.Sprint(t.NewJournalFiles), number(total(host.SegmentBytesName) / 1e6), benchreport.Count(total(host.CollectionsName)),
+		fmt.Sprint(t.NewJournalFiles), number(total(host.SegmentBytesName) / 1e6),
+		benchreport.Count(total(host.CollectionsName)),
 		number(t.Writer.Took.Seconds() * 1e3), offset(t.Writer.Began.Sub(t.Began)),
 		number(float64(t.Writer.DeviceBytes) / 1e6),
 	}

@@ -1,3 +1,4 @@
+// Package report turns the results of a run into tables and charts, and into the marked sections of the manual.
 package report
 
 import (

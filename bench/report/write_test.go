@@ -13,7 +13,8 @@ import (
 )
 
 func testSamples() []results.Sample {
-	samples := slices.Concat(rates(rows.SmallRow, systems.Batch, 1, 2, 3), rates(rows.SmallRow, systems.Kafka, 0.5, 1, 1.5))
+	samples := slices.Concat(rates(rows.SmallRow, systems.Batch, 1, 2, 3),
+		rates(rows.SmallRow, systems.Kafka, 0.5, 1, 1.5))
 	for i := range samples[:3] {
 		s := &samples[i]
 		s.PerMessage = map[string]float64{"commit syscalls": 0.25, "rounds": 0.0012}

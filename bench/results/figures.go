@@ -2,8 +2,10 @@ package results
 
 // The functions of this file take a figure from a turn. It is 0 if the turn lacks it.
 
+// MsgsPerSec is the rate of messages.
 func MsgsPerSec(s *Sample) float64 { return s.MsgsPerSec }
 
+// MBPerSec is the rate of their values.
 func MBPerSec(s *Sample) float64 { return s.MBPerSec }
 
 // CPU is the servers' CPU time in µs per message.

@@ -9,7 +9,8 @@ import (
 
 func TestReadJSONLines_NamesTheBadLine(t *testing.T) {
 	const header = `{"Environment":{}}` + "\n"
-	for input, want := range map[string]string{"": "line 1", "{}": "line 1", header + `{"Row":`: "line 2", header + header: "line 2"} {
+	for input, want := range map[string]string{"": "line 1", "{}": "line 1", header + `{"Row":`: "line 2",
+		header + header: "line 2"} {
 		if _, _, err := ReadJSONLines(strings.NewReader(input)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want an error about %s", input, err, want)
 		}

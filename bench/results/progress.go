@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Brief is a sample in one line of progress.
+// Brief describes a turn in one line of progress.
 func (s *Sample) Brief() string {
 	var b strings.Builder
 	if s.MsgsPerSec > 0 {

@@ -1,3 +1,4 @@
+// Package results holds the figures of each turn, groups them by row and system, and saves them as JSON lines.
 package results
 
 import (

@@ -78,7 +78,8 @@ func (c Crowd) storeBacklog(ctx context.Context, e *Entrant, topic load.Topic) e
 	return nil
 }
 
-func (c Crowd) measureBeside(ctx context.Context, e *Entrant, s *results.Sample, quiet load.Job, topic load.Topic) error {
+func (c Crowd) measureBeside(ctx context.Context, e *Entrant, s *results.Sample, quiet load.Job, topic load.Topic,
+) error {
 	spec := bulkSpecOf(e, topic)
 	spec.Crowd = &c.Crowd
 	clients, err := openBulk(ctx, []bulkSpec{spec})

@@ -41,6 +41,7 @@ type ClientPath struct {
 	balanced bool
 }
 
+// ClientPaths go through each failover together.
 var ClientPaths = []ClientPath{
 	{"go_ms", "Go", clientapp.Go, false},
 	{"js_ms", "JavaScript", clientapp.JavaScript, false},
@@ -210,4 +211,5 @@ func (t *failoverTrial) close() {
 	}
 }
 
+// Milliseconds keeps the fraction.
 func Milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }

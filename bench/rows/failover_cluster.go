@@ -41,7 +41,8 @@ func (e *Entrant) withAppCluster(ctx context.Context, lease time.Duration, fn fu
 	c := &appCluster{heartbeat: min(defaultHeartbeat, lease/4), kit: kit, live: []int{0, 1, 2}}
 	settings := map[string]any{"lease_ms": lease.Milliseconds(), "lease_heartbeat_ms": c.heartbeat.Milliseconds()}
 	// With WebSocket, a node takes only a third as many connections.
-	spec := host.NodeSpec{Count: harness.ClusterSize, Settings: settings, SmallJournals: true, WebSocket: e.Row.Failover != nil}
+	spec := host.NodeSpec{Count: harness.ClusterSize, Settings: settings, SmallJournals: true,
+		WebSocket: e.Row.Failover != nil}
 	return e.withNodes(ctx, spec, func(nodes harness.Nodes) error {
 		c.nodes = nodes
 		defer c.killApps()

@@ -28,6 +28,7 @@ const (
 	IdleRecoveredKey = "recovered_ms"
 )
 
+// IdleClientRow returns the row of many idle consumers on three nodes.
 func IdleClientRow() *Row {
 	return &Row{Name: IdleClientsRow, Title: "10,000 idle clients", Trial: measureIdleClients,
 		Figures: []Figure{

@@ -38,6 +38,7 @@ type Fault struct {
 	period time.Duration
 }
 
+// Repeats reports whether a turn has the fault periodically, and not just once.
 func (f *Fault) Repeats() bool { return f.period > 0 }
 
 func (f *Fault) endsProcess() bool { return f.kind == processStop || f.kind == processKill }

@@ -33,7 +33,9 @@ const (
 
 func percentileFigures() []Figure {
 	return []Figure{
-		{P50Figure, results.Percentile(50), Lower}, {P99Figure, results.Percentile(99), Lower}, {P999Figure, results.Percentile(99.9), Lower},
+		{P50Figure, results.Percentile(50), Lower},
+		{P99Figure, results.Percentile(99), Lower},
+		{P999Figure, results.Percentile(99.9), Lower},
 	}
 }
 

@@ -22,7 +22,7 @@ type Row struct {
 	Trial TrialFunc
 	// Systems can run the row, and so can their counterparts in the base.
 	Systems []string
-	// DefaultSystems, if set, are those of systems that run unless others are named.
+	// DefaultSystems, if set, are those of Systems that run unless others are named.
 	DefaultSystems []string
 	// Figures replace those that the job's kind implies.
 	Figures []Figure
@@ -77,6 +77,7 @@ const (
 )
 
 const (
+	// KiB is the default size of a message.
 	KiB = 1 << 10
 	// FewPartitions is the default of a row's topics.
 	FewPartitions = 4

@@ -74,7 +74,8 @@ func besideTrickle(ctx context.Context, e *Entrant, fn func() error) error {
 
 // besideExpiry fills another topic, and gives it a short retention when the timed part of the job begins. The broker
 // deletes its files two checkpoints later.
-func besideExpiry(ctx context.Context, e *Entrant, job load.Job, o *results.SteadyOutcome, measure func(load.Job) error) error {
+func besideExpiry(ctx context.Context, e *Entrant, job load.Job, o *results.SteadyOutcome, measure func(load.Job) error,
+) error {
 	o.ExpiredBytes = e.Settings.BacklogBytes * 4 / 3
 	if err := e.needSpace(o.ExpiredBytes); err != nil {
 		return err

@@ -45,6 +45,7 @@ func (e *Entrant) WithJob(ctx context.Context, fn func(load.Job) error) error {
 	return errors.Join(fn(job), e.Remove(ctx, job.Topic))
 }
 
+// Remove deletes a topic, and waits until Kafka has removed its files.
 func (e *Entrant) Remove(ctx context.Context, t load.Topic) error {
 	if err := e.Client.Delete(ctx, t); err != nil {
 		return fmt.Errorf("delete topic %s: %w", t.Name, err)
@@ -119,7 +120,8 @@ func (e *Entrant) MeasureTimedPart(ctx context.Context, s *results.Sample, job l
 }
 
 // meter measures the timed part of a job, and returns the CPU time that the servers used for it.
-func (e *Entrant) meter(s *results.Sample, completed func() uint64, timed func() error) (used machine.CPUTime, err error) {
+func (e *Entrant) meter(s *results.Sample, completed func() uint64, timed func() error,
+) (used machine.CPUTime, err error) {
 	stop, err := e.profileClient()
 	if err != nil {
 		return used, err

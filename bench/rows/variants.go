@@ -30,7 +30,8 @@ func variantRows() []*Row {
 
 // checkTmpfs returns an error if this machine cannot keep a broker's data in memory.
 func checkTmpfs() error {
-	if free, err := machine.FreeBytes(host.TmpfsDir); err != nil || !machine.InMemory(host.TmpfsDir) || free < tmpfsFreeBytes {
+	free, err := machine.FreeBytes(host.TmpfsDir)
+	if err != nil || !machine.InMemory(host.TmpfsDir) || free < tmpfsFreeBytes {
 		return fmt.Errorf("it needs a tmpfs with %d GiB free at %s", tmpfsFreeBytes>>30, host.TmpfsDir)
 	}
 	return nil

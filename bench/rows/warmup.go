@@ -73,8 +73,8 @@ func judge(windows []window) (steady, rested bool) {
 func (e *Entrant) warmUp(ctx context.Context) error {
 	warming, limit := *e, e.Settings.WarmupLimit
 	switch {
-	case e.Row.Job.Kind == "" || e.Server.Runs(host.FloorProgram): // the row starts brokers of its own, or nothing needs it
-		return nil
+	case e.Row.Job.Kind == "" || e.Server.Runs(host.FloorProgram):
+		return nil // the row starts brokers of its own, or nothing needs it
 	case e.Row.links.IsShaped(): // the links set the speed
 		return nil
 	case e.Server.Runs(host.ModelProgram): // full speed would only fill the page cache

@@ -24,8 +24,8 @@ var installers = map[string]func() (string, error){
 	rocketName: sync.OnceValues(jvmpeer.InstallRocketMQ),
 }
 
-// Install installs a system's broker if it is a peer, and returns its version. The error says why it cannot run with its
-// data in dir.
+// Install installs a system's broker if it is a peer, and returns its version. The error says why it cannot run with
+// its data in dir.
 func Install(name string, o *host.Options, dir string) (version string, err error) {
 	product, _, _ := strings.Cut(name, "-")
 	switch free, err := machine.FreeBytes(dir); {

@@ -1,3 +1,4 @@
+// Package systems lists what takes turns in a row: each system is a broker together with a client library.
 package systems
 
 import (

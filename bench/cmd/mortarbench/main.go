@@ -1,5 +1,4 @@
-// Command mortarbench measures mortard against the limits of the machine it runs on and against other brokers; see package
-// bench for the method.
+// Command mortarbench measures mortard against the floor, an earlier build and other brokers. See package bench.
 package main
 
 import (
@@ -113,7 +112,8 @@ func measure(ctx context.Context, cfg *bench.Config, env *results.Environment, s
 	if len(samples) == 0 {
 		return cmp.Or(runErr, errors.New("nothing was measured; see "+log.Name()))
 	}
-	return errors.Join(runErr, writeReport(cfg, env, samples, stdout)) // what was measured before an error is worth keeping
+	// What was measured before an error is worth keeping.
+	return errors.Join(runErr, writeReport(cfg, env, samples, stdout))
 }
 
 // writeReport writes the results' files and prints a summary.

@@ -27,14 +27,16 @@ func TestParse_ExplicitFlagsWinOverQuick(t *testing.T) {
 }
 
 func TestParse_ListsAndSettings(t *testing.T) {
-	cfg, err := parse([]string{"--rows", "single-1k,disk-1k", "--set", "shards=2,io_backend=pread,metrics_enabled=false", "--out", "x"}, io.Discard)
+	cfg, err := parse([]string{"--rows", "single-1k,disk-1k", "--set",
+		"shards=2,io_backend=pread,metrics_enabled=false", "--out", "x"}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(cfg.Rows, []string{"single-1k", "disk-1k"}) || cfg.Out != "x" {
 		t.Errorf("got %+v", cfg)
 	}
-	if want := map[string]any{"shards": int64(2), "io_backend": "pread", "metrics_enabled": false}; !maps.Equal(cfg.MortardSettings, want) {
+	want := map[string]any{"shards": int64(2), "io_backend": "pread", "metrics_enabled": false}
+	if !maps.Equal(cfg.MortardSettings, want) {
 		t.Errorf("settings %v, want %v", cfg.MortardSettings, want)
 	}
 }
