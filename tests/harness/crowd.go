@@ -102,12 +102,6 @@ func (m *CrowdMember) ID() uint64 { return m.sub.MemberID }
 // Received is the number of messages that the member has got.
 func (m *CrowdMember) Received() uint64 { return m.received.Load() }
 
-// Owned is the number of partitions that the member has.
-func (m *CrowdMember) Owned() int {
-	m.crowd.mu.Lock()
-	defer m.crowd.mu.Unlock()
-	return len(m.owned)
-}
 
 // Err returns why the connection ended; nil while it works, and after Close.
 func (c *Crowd) Err() error {

@@ -66,8 +66,6 @@ type Daemon struct {
 	KafkaAddr string
 	// DataDir is the broker's data directory.
 	DataDir string
-	// ReadyIn is the time from the start of the process until it could serve.
-	ReadyIn time.Duration
 
 	cmd       *exec.Cmd
 	admin     AdminAccess
@@ -118,7 +116,6 @@ func Start(ctx context.Context, o Options) (*Daemon, error) {
 }
 
 func start(ctx context.Context, o Options) (*Daemon, error) {
-	began := time.Now()
 	d, err := Launch(o)
 	if err != nil {
 		return nil, err
@@ -137,7 +134,6 @@ func start(ctx context.Context, o Options) (*Daemon, error) {
 		}
 		return nil, &StartError{ExitCode: code, Log: d.Log(), Err: err}
 	}
-	d.ReadyIn = time.Since(began)
 	return d, nil
 }
 

@@ -2,12 +2,9 @@ package harness
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -17,8 +14,8 @@ const retryPause = 20 * time.Millisecond
 
 // GroupsOptions say how to start replica groups.
 type GroupsOptions struct {
-	// Binary is the path of mortard; Dir holds the data directories and logs.
-	Binary, Dir string
+	// Binary is the path of mortard.
+	Binary string
 	// Count is the number of groups. They are named g0, g1 and so on.
 	Count int
 	// Clustered makes each group three nodes instead of a standalone broker.
@@ -48,46 +45,7 @@ type ReplicaGroup struct {
 // Groups are replica groups whose routes the caller sets, in place of a controller.
 type Groups []*ReplicaGroup
 
-// StartGroups starts replica groups and waits until they serve. The caller closes them.
-func StartGroups(ctx context.Context, o GroupsOptions) (Groups, error) {
-	groups, errs := make(Groups, o.Count), make([]error, o.Count)
-	var wg sync.WaitGroup
-	for i := range groups {
-		groups[i] = &ReplicaGroup{Name: fmt.Sprintf("g%d", i), token: o.Token}
-		wg.Go(func() { errs[i] = groups[i].start(ctx, &o) })
-	}
-	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		groups.Close()
-		return nil, err
-	}
-	return groups, nil
-}
 
-func (g *ReplicaGroup) start(ctx context.Context, o *GroupsOptions) (err error) {
-	dir := filepath.Join(o.Dir, g.Name)
-	if o.Clustered {
-		g.Cluster, err = NewCluster(ClusterOptions{Binary: o.Binary, Dir: dir, Config: o.Config, Kafka: o.Kafka})
-		if err != nil {
-			return err
-		}
-		if err := g.Cluster.Start(ctx); err != nil {
-			return err
-		}
-		g.Addrs = strings.Split(g.Cluster.Addrs(), ",")
-	} else {
-		g.standalone = &Node{Name: g.Name}
-		g.standalone.Options = Options{Binary: o.Binary, DataDir: dir, Config: o.Config, Kafka: o.Kafka}
-		if err := DrawAddrs(g.standalone); err != nil {
-			return err
-		}
-		if err := g.Restart(ctx); err != nil {
-			return err
-		}
-		g.Addrs = []string{g.Broker.ClientAddr}
-	}
-	return g.learnID(ctx)
-}
 
 // ReplicaGroup returns a view of running nodes through which to set routes. For token, see GroupsOptions.
 func (ns Nodes) ReplicaGroup(ctx context.Context, name, token string) (*ReplicaGroup, error) {

@@ -28,16 +28,6 @@ const clockTick = time.Second / 100
 // Usage reads the process's CPU time and memory from /proc.
 func (d *Daemon) Usage() (Usage, error) { return ReadUsage(d.PID()) }
 
-// ExitCPU returns the CPU time that the process had used when it ended, exactly; 0 before that. (The peak memory that the
-// kernel reports then is no use: it counts what this process had before exec.)
-func (d *Daemon) ExitCPU() time.Duration {
-	select {
-	case <-d.exited:
-		return d.cmd.ProcessState.UserTime() + d.cmd.ProcessState.SystemTime()
-	default:
-		return 0
-	}
-}
 
 // ReadUsage reads CPU time and memory of a process from /proc (proc(5): stat fields 14 and 15, VmRSS and VmHWM of
 // status).

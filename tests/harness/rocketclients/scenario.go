@@ -10,12 +10,8 @@ import (
 	"time"
 )
 
-// Topics are those that the scenario needs, with the message type that RocketMQ must be told. Each name is prefixed
-// with the language and a hyphen, as are the groups'.
-var Topics = map[string]string{
-	"normal": "NORMAL", "tagged": "NORMAL", "retried": "NORMAL", "fifo": "FIFO", "delayed": "DELAY",
-	"transactional": "TRANSACTION",
-}
+// Topics are those that the scenario needs. Each name is prefixed with the language and a hyphen, as are the groups'.
+var Topics = []string{"normal", "tagged", "retried", "fifo", "delayed", "transactional"}
 
 // Group is a consumer group that must exist with Attempts attempts, one second apart.
 type Group struct {
@@ -99,7 +95,7 @@ type scenario struct {
 func (p *Program) Observe(ctx context.Context) (Observations, error) {
 	s := &scenario{Program: p, ctx: ctx, seen: Observations{}, ids: map[string]string{}}
 	producer := []string{"producer"}
-	for topic := range Topics {
+	for _, topic := range Topics {
 		producer = append(producer, p.Name(topic))
 	}
 	for range 5 { // on a busy machine, the first TLS handshake of a JVM can outlast the clients' deadline

@@ -65,7 +65,7 @@ func TestInteropClients_DoEverythingAndSurviveAFailover(t *testing.T) {
 			endpoints = addrs[(leader+1)%3]
 		}
 		p, admin := startClient(t, clients, language, endpoints, id.Sign("root", nil)), native(t, c.Addrs(), "root")
-		for topic := range rocketclients.Topics {
+		for _, topic := range rocketclients.Topics {
 			_, err := admin.Declare(ctx, p.Name(topic), client.DeclareOptions{Partitions: 1})
 			check(t, err)
 		}
