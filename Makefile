@@ -162,7 +162,7 @@ env: ## print the compiler's settings, for running go yourself: eval "$(make env
 	@echo "export GOFLAGS='$(GOFLAGS)' CGO_ENABLED=$(CGO_ENABLED)"
 
 clean: ## remove build output and cached tools
-	rm -rf $(BIN) $(TOOLS) dist bench/.cache
+	rm -rf $(BIN) $(TOOLS) dist
 
 ##@ Test and lint
 
