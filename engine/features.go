@@ -12,6 +12,9 @@ import (
 // before it touches any data: layout.json on a standalone broker, replica.mmrs in a cluster (see replica/level.go).
 // Then the coordinator commits the level to the metadata log. The metadata record alone would not be enough, because a
 // node's other journals can be ahead of the one that holds the metadata.
+//
+// Data below feature.Oldest takes both steps by itself when it is opened, and a majority of the nodes suffices for that.
+// The coordinator accepts no writes until then.
 
 // HighestFeatureLevel returns the highest feature level that the broker offers.
 func (o *Options) HighestFeatureLevel() uint16 {

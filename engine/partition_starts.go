@@ -29,8 +29,8 @@ func (b *partitionStarts) raiseFirstSequence(id wal.StreamID, incarnation uint64
 	}
 }
 
-// FirstSequence returns the lowest sequence of a partition that neither retention nor a purge has removed. For a
-// compacted topic below feature level 4 it is 1. Any goroutine may call it.
+// FirstSequence returns the lowest sequence of a partition that neither retention nor a purge has removed. Any
+// goroutine may call it.
 func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	if t.Settings.Compacted() {
 		return e.coord.LogStart(t, partition)

@@ -88,10 +88,3 @@
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 package ledger
-
-// RecordVersion and SnapshotVersion are the newest formats that a broker may write at feature level 1. For the newest
-// formats that this package supports, see NewestRecordVersion and NewestSnapshotVersion.
-const (
-	RecordVersion   = recordVersion3
-	SnapshotVersion = snapshotVersion4
-)

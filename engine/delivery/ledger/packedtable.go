@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// The ids of the tables that are stored as a PackedTable. They need feature level 6. The delivery loop defines what
+// The ids of the tables that are stored as a PackedTable. The delivery loop defines what
 // their values mean.
 const (
 	// DedupTable holds the ids of the messages that were published with deduplication ("publish once").

@@ -8,7 +8,7 @@ const maxAdmittedPastGaps = 256
 
 // Pass skips a gap of aborted or compacted messages, at a cost that does not depend on its length. The gap begins at
 // Next, which Peek has just returned. first is the first sequence after the gap. Unlike Filter, Pass does not open the
-// skipped messages: it queues a FILTER item without a DELIVER, which needs feature level 3.
+// skipped messages: it queues a FILTER item without a DELIVER.
 //
 // The cursor continues after the gap at once. Its floor, its totals and its snapshots include the gap only when the
 // item is committed.

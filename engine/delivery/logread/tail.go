@@ -16,8 +16,7 @@ type Partition struct {
 	TrimmedBefore wal.Sequence
 	// RemovedBefore is the sequence before which retention and purges have removed everything, parcels included.
 	RemovedBefore wal.Sequence
-	// ReportedLogStart is the log start that is reported to the readers of a compacted partition. It is 0 below feature
-	// level 4.
+	// ReportedLogStart is the log start that is reported to the readers of a compacted partition.
 	ReportedLogStart wal.Sequence
 	// LostBefore is the sequence before which a compacted partition has lost messages. Reads there fail.
 	LostBefore wal.Sequence

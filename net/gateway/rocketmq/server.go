@@ -70,7 +70,7 @@ type Options struct {
 	Sockets *sockmem.Limiter
 	// SendWaits receives the times for which ready messages wait to be written. It may be nil.
 	SendWaits *sendwait.Table
-	// Usable returns an error while the feature level is too low. Calls are refused with it.
+	// Usable returns an error while the node has not joined its cluster. Calls are refused with it.
 	Usable func() error
 	// Leaderless reports whether this node knows no leader. CutOff reports whether, in addition, Dial cannot reach one
 	// that the other nodes may have. Both are nil on a standalone broker.

@@ -28,7 +28,7 @@ func (p *producer) frame(seq, last uint64) framing {
 		return f
 	}
 	f = framing{first: seq, count: 1}
-	if p.v2 && p.s.features.Has(protocol.FeaturePublishBatch) && w.chance(0.9) {
+	if p.v2 && w.chance(0.9) {
 		f.batched, f.codec = true, codecs[w.rng.IntN(len(codecs))]
 		delay := w.delayOf([2]uint64{p.id, seq})
 		for seq+f.count <= last && w.delayOf([2]uint64{p.id, seq + f.count}) == delay && w.chance(0.85) {

@@ -36,8 +36,6 @@ type session struct {
 	in     intake
 	next   uint64
 	wait   map[uint64]func(payload []byte, err error)
-	// features are what the node offered when the connection was made.
-	features protocol.Features
 	// push gets what the node sends by itself, and when it did.
 	push  func(op protocol.Op, payload []byte, sent sending)
 	ended bool
@@ -81,7 +79,6 @@ func (w *world) dial(h *host) *session {
 	} else {
 		s.in = h.standalone.NewIngress()
 	}
-	s.features = h.process().Handshake().Features
 	return s
 }
 

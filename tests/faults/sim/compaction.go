@@ -237,7 +237,7 @@ func (x *compacted) read() {
 		c.close()
 		c = w.dial(w.hosts[w.rng.IntN(len(w.hosts))])
 	}
-	if c == nil || !c.features.Has(protocol.FeatureFollowerReads) {
+	if c == nil {
 		return
 	}
 	r := &compactedRead{compacted: x, c: c, began: w.now, seen: map[uint64]bool{}, fetch: protocol.Fetch{

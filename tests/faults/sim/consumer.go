@@ -90,14 +90,14 @@ func (c *consumer) begin(to replica.NodeID) {
 	} else {
 		c.owns, c.unconfirmed = map[uint16]uint64{}, map[uint16]bool{}
 	}
-	if c.s.features.Has(protocol.FeatureDeliver) && c.w.chance(0.5) {
+	if c.w.chance(0.5) {
 		sub.Flags |= protocol.SubFlagBatches
 		c.acceptReferrals(&sub)
 		if c.w.chance(0.25) {
 			sub.Flags |= protocol.SubFlagPlain
 		}
 	}
-	if c.g.streams && c.s.features.Has(protocol.FeatureDeliver) {
+	if c.g.streams {
 		sub.Flags |= protocol.SubFlagBatches | protocol.SubFlagStream
 		c.pulling = true // so that it never does
 	}

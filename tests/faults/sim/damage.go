@@ -71,7 +71,7 @@ func (s *scenario) damageSeveral() {
 // touch has a node read a message.
 func (h *host) touch(m place) {
 	c := h.w.dial(h)
-	if c == nil || !c.features.Has(protocol.FeatureFollowerReads) {
+	if c == nil {
 		return
 	}
 	f := protocol.Fetch{

@@ -15,16 +15,14 @@ func (s *scenario) fetch() {
 	}
 	w.after(w.between(0, 300*time.Millisecond), s.fetch)
 	c := w.dial(w.hosts[w.rng.IntN(len(w.hosts))])
-	if c == nil || !c.features.Has(protocol.FeatureFetch) {
+	if c == nil {
 		return
 	}
 	f := protocol.Fetch{
 		TopicID: uint32(s.topic), Incarnation: protocol.UnknownIncarnation, Partition: uint16(w.rng.IntN(partitions)),
 		MaxBytes: 1 + w.rng.Uint32N(2000), WaitMs: uint16(w.rng.IntN(500)),
 	}
-	if c.features.Has(protocol.FeatureFollowerReads) {
-		f.Accept = protocol.NodeRole(w.rng.IntN(int(protocol.NodeIsolated) + 1))
-	}
+	f.Accept = protocol.NodeRole(w.rng.IntN(int(protocol.NodeIsolated) + 1))
 	f.Position = s.r.commits[f.Partition] + 1 // at the end, where uncommitted records would show
 	if w.chance(0.5) {
 		f.Position = 1 + w.rng.Uint64N(f.Position)

@@ -105,7 +105,7 @@ func (s *scenario) tail(h *host, partition uint16, from uint64) {
 		}
 	}
 	w.after(500*time.Millisecond, again) // after a refusal, or if the node is down
-	if c == nil || !c.features.Has(protocol.FeatureFollowerReads) {
+	if c == nil {
 		return
 	}
 	f := protocol.Fetch{
@@ -130,7 +130,7 @@ type referral struct {
 // acceptReferrals sets SubFlagRefs where the node offers it.
 func (c *consumer) acceptReferrals(sub *protocol.Sub) {
 	c.referrals = map[uint16]*referral{}
-	if c.s.features.Has(protocol.FeatureFollowerReads) {
+	if c.s.host.standalone == nil {
 		sub.Flags |= protocol.SubFlagRefs | protocol.SubFlagRefsSkipRedriven
 	}
 }
@@ -166,7 +166,7 @@ func (c *consumer) referred(payload []byte, sent sending) {
 func (c *consumer) prefetch(partition uint16) {
 	w, r, mine := c.w, c.referrals[partition], c.timer
 	from := w.dial(w.hosts[(int(c.s.host.id)+w.rng.IntN(2))%len(w.hosts)])
-	if from == nil || !from.features.Has(protocol.FeatureFollowerReads) {
+	if from == nil {
 		return
 	}
 	f := protocol.Fetch{
@@ -204,7 +204,7 @@ func (s *scenario) detach() {
 	}
 	w.after(w.between(0, 300*time.Millisecond), s.detach)
 	c := w.dial(w.hosts[w.rng.IntN(len(w.hosts))])
-	if c == nil || !c.features.Has(protocol.FeatureFollowerReads) {
+	if c == nil {
 		return
 	}
 	sub := protocol.Sub{

@@ -48,14 +48,13 @@ func (l *kafkaLoad) delivered(m *protocol.Msg) {
 // is not called if the node dies.
 func (l *kafkaLoad) read(h *host, from place, waitMs uint16, done func(*protocol.FetchResult)) {
 	c := l.w.dial(h)
-	if c == nil || !c.features.Has(protocol.FeatureFollowerReads) {
-		c.close()
+	if c == nil {
 		return
 	}
 	f := protocol.Fetch{
 		TopicID: uint32(from.topic), Incarnation: protocol.UnknownIncarnation, Partition: from.partition,
 		Position: from.seq, MaxBytes: 1 + l.w.rng.Uint32N(8000), WaitMs: waitMs, Accept: protocol.NodeIsolated,
-		Gaps: c.features.Has(protocol.FeatureGaps) && l.w.chance(0.7),
+		Gaps: l.w.chance(0.7),
 	}
 	c.fetchMessages(&f, nil, func(result *protocol.FetchResult, messages []batch.Stored, err error) {
 		c.close()

@@ -11,9 +11,6 @@ const (
 // readBackEvery checks every nth sequence that a session is acknowledged. All its publishes must go to one partition,
 // with quorum durability.
 func (s *session) readBackEvery(n uint64, topic, partition uint16) {
-	if !s.features.Has(protocol.FeatureFetch) {
-		return
-	}
 	s.onPublished = func(res protocol.PubResult) {
 		if res.Sequence%n == 0 {
 			s.w.readBack(s.host, place{topic, partition, res.Sequence})

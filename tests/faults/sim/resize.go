@@ -272,7 +272,7 @@ func (x *resizing) fetch() {
 		return
 	}
 	c := w.dial(h)
-	if c == nil || !c.features.Has(protocol.FeatureFetch) {
+	if c == nil {
 		return
 	}
 	f := protocol.Fetch{

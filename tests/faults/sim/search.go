@@ -98,7 +98,7 @@ func (x *searches) publish() {
 		return
 	}
 	c := w.dial(h)
-	if c == nil || !c.features.Has(protocol.FeaturePublishBatch) {
+	if c == nil {
 		return
 	}
 	var b batch.Builder
@@ -122,7 +122,7 @@ func (x *searches) publish() {
 func (x *searches) query() {
 	w := x.s.w
 	c := w.dial(w.hosts[w.rng.IntN(len(w.hosts))])
-	if c == nil || !c.features.Has(protocol.FeatureQuery) {
+	if c == nil {
 		return
 	}
 	a := searchAnswer{found: map[uint64]uint64{}, query: protocol.Query{
@@ -211,7 +211,7 @@ func (s *scenario) trace() {
 		return
 	}
 	c := w.dial(h)
-	if c == nil || !c.features.Has(protocol.FeatureQuery) {
+	if c == nil {
 		return
 	}
 	at := place{topic: s.topic, partition: uint16(w.rng.IntN(partitions))}

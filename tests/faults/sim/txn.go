@@ -110,12 +110,7 @@ func (l *txLoad) dial() *session {
 	if h == nil || w.chance(0.2) {
 		h = w.hosts[w.rng.IntN(len(w.hosts))]
 	}
-	c := w.dial(h)
-	if c != nil && !c.features.Has(protocol.FeatureTransactions) {
-		c.close()
-		return nil
-	}
-	return c
+	return w.dial(h)
 }
 
 // repeat sends a request on new connections until answered accepts an answer or wanted reports false. Earlier attempts may still be answered.

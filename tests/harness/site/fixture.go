@@ -175,8 +175,8 @@ func (f *Fixture) Transfer(to int) (stdout string) {
 	return stdout
 }
 
-// AwaitFeatures waits until the leader has committed its highest feature level. Until then a new broker refuses some
-// requests with retriable errors.
+// AwaitFeatures waits until the leader has committed its highest feature level. A new cluster may begin to serve one
+// level below it.
 func (f *Fixture) AwaitFeatures() {
 	f.t.Helper()
 	await.Until(f.t, "the feature level is committed", func() error {

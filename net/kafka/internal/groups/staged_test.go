@@ -17,7 +17,6 @@ type heldHost struct {
 func (*heldHost) Now() time.Duration           { return 0 }
 func (*heldHost) AgingMs(time.Duration) uint64 { return 0 }
 func (*heldHost) WallMs() uint64               { return 0 }
-func (*heldHost) AllowsV2() bool               { return true }
 func (h *heldHost) Write(w kafkatxn.Write)     { h.last = w }
 
 // startStaging submits an offset of a group in a transaction, and never completes the write.

@@ -59,16 +59,14 @@ const (
 var known = []knownDifference{
 	// What is not offered.
 	{
-		what:  "ApiVersions",
-		kafka: "all of Kafka's APIs and features",
-		ours:  "fewer APIs, other ranges of versions, only the features for transactions and groups",
-		reason: "Clients use what both sides have. **Cost:** below feature level 4, all use the original " +
-			"[transaction protocol](../clients/kafka.md#transactions), in which a delayed request can split a " +
-			"transaction.",
+		what:   "ApiVersions",
+		kafka:  "all of Kafka's APIs and features",
+		ours:   "fewer APIs, other ranges of versions, only the features for transactions and groups",
+		reason: "Clients use what both sides have.",
 		patterns: []pattern{
 			{api: "ApiVersions", field: "ApiKeys|SupportedFeatures|FinalizedFeatures", kafka: element, ours: absent},
 			{api: "ApiVersions", field: "ApiKeys.(Min|Max)Version", kafka: number, ours: number},
-			{api: "ApiVersions", field: "FinalizedFeaturesEpoch", kafka: number, ours: "-1|" + number, arbitrary: true},
+			{api: "ApiVersions", field: "FinalizedFeaturesEpoch", kafka: number, ours: number, arbitrary: true},
 		},
 	},
 	{
