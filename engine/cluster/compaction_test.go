@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
@@ -26,11 +25,6 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.Shards, o.Engine.OpenDevice, o.Engine.RetentionEvery = 1, f[o.Self].DeviceOpener(t), 30*time.Millisecond
 	})
-	for _, n := range c.nodes {
-		for id := range c.nodes {
-			n.Speaks(id, peerwire.MaxVersion)
-		}
-	}
 	topic := c.declare("a", 1).TopicID
 	for i := range 4 * keys {
 		m := numbered(topic, i+1, 0)

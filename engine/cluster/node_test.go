@@ -168,7 +168,13 @@ func (m *mesh) isolate(id replica.NodeID, on bool) {
 func (m *mesh) connect(from, to replica.NodeID) {
 	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
 		m.deliver(from, to, lane, func(n *Node) {
-			if n != nil {
+			switch {
+			case n == nil:
+			case lane == peerwire.Log:
+				for link := range peerwire.LogLink(peerwire.MaxLogLinks) {
+					n.LogLinkConnected(from, link)
+				}
+			default:
 				n.Connected(from, lane)
 			}
 		})

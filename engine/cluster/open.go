@@ -149,7 +149,6 @@ func (n *Node) openEngineAndStateMachine(state replica.Persistent) error {
 		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
 		engine: &n.engine, engineLeaderEpoch: &n.engineLeaderEpoch,
 		otherPeerInSync: m.Backed, canRepairFromAllCopies: m.Repairs,
-		featureLevelReports:   m.Levels,
 		verifiedRanges:        map[verifiedRangeKey]sequenceRange{},
 		corruptReadRetryAt:    map[catchupTarget]time.Duration{},
 		publishRateLimitByLog: map[int]uint64{},

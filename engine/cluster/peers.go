@@ -7,21 +7,12 @@ import (
 
 // The peer transport calls these methods, on any goroutine.
 
-// Speaks does nothing.
-//
-// Deprecated: what a node writes depends on the cluster's feature level, not on the protocol version of a connection.
-func (n *Node) Speaks(replica.NodeID, uint8) {}
-
-// Connected tells the node that one of its connections (lanes) to a peer is established.
+// Connected tells the node that its control or bulk lane to a peer is connected.
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
-	switch lane {
-	case peerwire.Control:
+	if lane == peerwire.Control { // lost bulk requests are repeated after a timeout
 		// before any message, so that a node knows the time before it can be elected
 		n.clusterTimekeeper.sendClockReport(from)
 		n.inbox.Push(nodeEvent{kind: nodeEventPeerConnected, from: from})
-	case peerwire.Log:
-		n.LogLinkConnected(from, peerwire.LogLink{})
-	case peerwire.Bulk, peerwire.Lanes: // lost bulk requests are repeated after a timeout
 	}
 }
 
@@ -55,14 +46,12 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	}
 }
 
-// Writable tells the node that a connection (lane) to a peer has capacity again after it refused a send.
+// Writable tells the node that its control or bulk lane to a peer has capacity again after it refused a send.
 func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
-	switch lane {
-	case peerwire.Log, peerwire.Bulk:
+	if lane == peerwire.Bulk { // control messages are repeated anyway
 		for _, s := range n.shards() {
 			s.OnPeerWritable(to, lane)
 		}
-	case peerwire.Control, peerwire.Lanes: // control messages are repeated anyway
 	}
 }
 

@@ -65,10 +65,6 @@ func (n *Node) maybeBecomeSuspect() {
 	case metadata && leader != n.opts.Self &&
 		n.engine.Load().Control().Shards[0].JournalBytesInUse() > n.opts.Engine.MaxJournalBytes()/2:
 		// Start the repair now. Without metadata there are no checkpoints, so the journal would fill up.
-	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
-		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
-		n.takeoverLastPossibleAt = n.now()
-		return
 	case n.stateMachine.Needed():
 		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasUnblockedCatchup() {
 			n.takeoverLastPossibleAt = n.now()

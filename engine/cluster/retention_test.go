@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,14 +14,6 @@ func TestNode_AReplacedNodeExpiresMessagesByTheirOwnAge(t *testing.T) {
 	t.Parallel()
 	clock := enginetest.ClockAhead(0)
 	c := newTrio(t, func(o *NodeOptions) { o.Engine.Clock, o.Engine.RetentionEvery = clock, 20*time.Millisecond })
-	introduce := func() {
-		for _, n := range c.nodes {
-			for id := range c.nodes {
-				n.Speaks(id, peerwire.MaxVersion)
-			}
-		}
-	}
-	introduce()
 	delayed, plain := c.declare("delayed", 1).TopicID, c.declare("plain", 1).TopicID
 	c.commit(protocol.Pub{TopicID: delayed, Value: []byte("x"), Flags: protocol.PubFlagDelay, DelayMs: 10 * 3_600_000})
 	c.commitAll(plain, 1, 500, 100)
@@ -42,7 +33,6 @@ func TestNode_AReplacedNodeExpiresMessagesByTheirOwnAge(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(replaced)
-	introduce()
 	c.waitStanding(replaced, replica.Voter)
 	c.takeOver(replaced)
 	n := c.nodes[replaced]

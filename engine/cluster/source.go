@@ -15,7 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -33,12 +32,8 @@ type catchupSource struct {
 	engineLeaderEpoch      *replica.Epoch            // the epoch that the engine leads or led in
 	otherPeerInSync        func(replica.NodeID) bool // whether the other follower is a caught-up voter
 	canRepairFromAllCopies func(replica.NodeID) bool // see replica.Node.Repairs
-	featureLevelReports    func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*catchupSender
-	// peerSuspectKnownAt is set when a peer with an old release requests a repair. By that time, the peer's responses
-	// to heartbeats will have shown that it is suspect.
-	peerSuspectKnownAt time.Duration
 	// verifiedRanges holds the ranges of damaged partitions that were read without error.
 	verifiedRanges map[verifiedRangeKey]sequenceRange
 	// corruptReadRetryAt has an entry for each receiver that needs records which are corrupt on this node. The value is
@@ -164,12 +159,6 @@ func (src *catchupSource) onCatchupRequest(from replica.NodeID, c *peerwire.Catc
 	}
 	for _, p := range c.Positions {
 		s.peerNextSequences[streamID(p.Stream)] = p.Next
-		// Next is 0 if the peer requests the repair of a damaged partition. A peer with an old release may send that
-		// request before its heartbeat responses show that it is suspect. Record when they will have shown it, because
-		// a damaged leader waits until then before it decides whether to become suspect too.
-		if p.Next == 0 && !src.peerKeepsDamagedFiles(from) {
-			src.peerSuspectKnownAt = src.now() + suspectAnnounceTimeout
-		}
 	}
 	s.peerAcceptsFragments = c.Repair
 	s.awaitsMorePositions = c.More
@@ -516,17 +505,10 @@ const (
 // damaged on either node. Each call starts at most one read. The check precedes the first frame, because that frame
 // makes the follower's log incomplete, after which the follower could not continue as the last surviving node.
 //
-// The check is skipped if the third node has all data and the follower will not delete damaged files. (An old release
-// deletes them, although they may hold the only intact copy of some records.)
-//
-// It is also skipped if all nodes are present and the follower is a suspect that keeps its damaged files. Those files
-// may have the records that this node cannot read.
+// The check is skipped if the third node has all data. It is also skipped if all nodes are present and the follower is
+// a suspect, whose damaged files may have the records that this node cannot read.
 func (s *catchupSender) verifyDamagedRanges() {
-	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
-	deletes := !s.source.peerKeepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passEndPositions, rebuilds) &&
-		!mutant.Is("discard-before-repair")
-	if (s.source.otherPeerInSync(s.peer) && !deletes) ||
-		(s.source.canRepairFromAllCopies(s.peer) && s.source.peerKeepsDamagedFiles(s.peer)) {
+	if s.source.otherPeerInSync(s.peer) || s.source.canRepairFromAllCopies(s.peer) {
 		s.damagedRangesVerified = true
 		return
 	}
@@ -575,18 +557,6 @@ func (s *catchupSender) verifyDamagedRanges() {
 func (s *catchupSender) peerNeedsFullRebuild(id wal.StreamID) bool {
 	have, listed := s.peerNextSequences[id]
 	return listed && have == 0
-}
-
-// minLevelKeepingDamagedFiles tells old releases from new ones. A release that supports at least this feature level
-// keeps a damaged partition's files during the repair, whatever the cluster's current level is. An older release
-// deletes them.
-const minLevelKeepingDamagedFiles = 4
-
-func (src *catchupSource) peerKeepsDamagedFiles(peer replica.NodeID) bool {
-	levels := src.featureLevelReports(src.now())
-	return slices.ContainsFunc(levels[:], func(r replica.LevelReport) bool {
-		return r.Node == peer && r.Supported >= minLevelKeepingDamagedFiles
-	})
 }
 
 // reportCorruptRecords logs that the follower needs records which are corrupt on this node, and sets the time to try
@@ -660,8 +630,7 @@ func (s *catchupSender) readPartition(id wal.StreamID, from uint64, then func(ch
 
 func (s *catchupSender) onRecordsRead(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
-	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from) &&
-		s.source.peerKeepsDamagedFiles(s.peer):
+	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from):
 		// Send a SKIP although these records are unreadable here. It starts the follower's repair of the partition,
 		// which can then use the follower's own copy of them.
 		s.queueSkip(id, max(from, oldest))

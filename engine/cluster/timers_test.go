@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
@@ -24,10 +23,9 @@ func TestNode_OneDelayedJobDoesNotKeepAllDisksFull(t *testing.T) {
 	x.Configure(`{}`)
 	x.Delay(1)
 	x.Publish(0, enginetest.TrimmedKeys)
-	for id, n := range c.nodes {
+	for _, n := range c.nodes {
 		node := enginetest.TrimmedTopic{T: t, Engine: n.Engine()}
 		c.eventually("all is written", func() bool { return node.SegmentBytes() > enginetest.TrimmedKeys*500 })
-		c.nodes[leader].Speaks(id, peerwire.NewestVersion())
 	}
 	for _, disk := range f {
 		disk.NearlyFull(true)
@@ -84,11 +82,6 @@ func TestNode_AReplacedNodeDeliversFromTheTimerStore(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.Clock, o.Engine.RetentionEvery, o.Engine.SegmentMaxBytes = clock, 20*time.Millisecond, 256<<10
 	})
-	for _, n := range c.nodes {
-		for id := range c.nodes {
-			n.Speaks(id, peerwire.MaxVersion)
-		}
-	}
 	topic := c.declare("t", 1).TopicID
 	delayed := numbered(topic, 1, 100)
 	delayed.Flags, delayed.DelayMs = delayed.Flags|protocol.PubFlagDelay, enginetest.MonthMs

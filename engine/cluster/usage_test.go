@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -16,11 +15,6 @@ func TestNode_TopicSizesIncludeTheHiddenTopicsOnEveryNode(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.RetentionEvery, o.Engine.SegmentMaxBytes = 20*time.Millisecond, 256<<10
 	})
-	for _, n := range c.nodes {
-		for id := range c.nodes {
-			n.Speaks(id, peerwire.MaxVersion)
-		}
-	}
 	const count, size = 16, 200 << 10
 	large, small := c.declare("large", 1).TopicID, c.declare("small", 1).TopicID
 	delayed := c.declare("delayed", 1).TopicID

@@ -30,6 +30,7 @@ var (
 	PeerDisconnected   = define("peer.disconnected", "A connection to another node ended. The node with the lower id reconnects.")
 	PeerUnreachable    = define("peer.unreachable", "A connection attempt failed and is retried. Check that the node runs, and its address, firewall and secret.")
 	PeerRefused        = define("peer.refused", "An incoming connection failed the peer handshake; the error says why. Logged at most every 10 seconds.")
+	PeerTooOld         = define("peer.too_old", "Another node runs a release older than 0.9.0 and is refused. Upgrade every node to 0.9.0 first, or stop all nodes and then upgrade them.")
 	PeerAcceptFailed   = define("peer.accept_failed", "The peer port cannot accept connections, usually for lack of file descriptors. Raise the open-file limit.")
 	PeerConfigMismatch = define("peer.config_mismatch", "Two nodes disagree about a client_addr. Use the same peers setting on all nodes.")
 )

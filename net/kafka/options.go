@@ -51,9 +51,6 @@ type Options struct {
 	// CutOff, if set, reports whether this node knows no leader although the other nodes may have one. The server then
 	// closes its ports for some seconds at a time, so that clients try those nodes. It also does so during a refill.
 	CutOff func() bool
-	// PeerIgnoresDelays, if set, reports whether another node runs a release that would ignore the delay headers if it
-	// became the leader. The server then refuses them.
-	PeerIgnoresDelays func() bool
 	// DataDir is the directory in which a cluster node records that its replica group has joined a Kafka cluster of
 	// several replica groups. If it is empty, the record is kept only in memory.
 	DataDir string

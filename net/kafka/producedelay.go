@@ -13,19 +13,13 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// Reasons why no message can be delayed.
-var (
-	errCompactedTopic = errors.New("a compacted topic takes no delayed messages; produce to another topic")
-	errOlderPeer      = errors.New("a node runs 0.8.0 or older, and would ignore it as the leader; upgrade every node")
-)
+var errCompactedTopic = errors.New("a compacted topic takes no delayed messages; produce to another topic")
 
 // scheduleBatch gives b the delays that the headers in p ask for, or returns why it cannot.
 func (c *conn) scheduleBatch(b *producedBatch, p *record.ProducedBatch) error {
 	scheduler := record.Scheduler{NowMs: uint64(c.View.Clock.Now().UnixMilli())}
 	if b.Topic.Settings.Compacted() {
 		scheduler.Obstacle = errCompactedTopic
-	} else if ignores := c.s.opts.PeerIgnoresDelays; ignores != nil && ignores() {
-		scheduler.Obstacle = errOlderPeer
 	}
 	plan, err := scheduler.Plan(p)
 	switch {

@@ -16,7 +16,7 @@ import (
 // appendAt returns the APPEND of the round with an index.
 func appendAt(index int) peerwire.Append {
 	return peerwire.Append{
-		Log: 1, Epoch: 3, Prev: replica.Point{Epoch: 3, Index: replica.Index(index - 1)},
+		Epoch: 3, Prev: replica.Point{Epoch: 3, Index: replica.Index(index - 1)},
 		Point: replica.Point{Epoch: 3, Index: replica.Index(index)},
 	}
 }

@@ -21,11 +21,8 @@ const (
 	replyRetryInterval = 10 * time.Millisecond
 )
 
-// Errors of Transport.Call after which the request has certainly had no effect.
-var (
-	ErrNoCalls  = errors.New("the node runs a version without calls")
-	ErrDeclined = errors.New("the node is not connected, is busy or declined the call")
-)
+// ErrDeclined is the error of Transport.Call after which the request has certainly had no effect.
+var ErrDeclined = errors.New("the node is not connected, is busy or declined the call")
 
 // callTable tracks the calls in progress on one connection of the bulk lane, in both directions.
 type callTable struct {
@@ -41,7 +38,7 @@ type callReply struct {
 }
 
 // Call sends a request to a peer's Options.Serve and returns the response. The request is sent at most once, and must
-// not change afterwards. After an error other than ErrNoCalls and ErrDeclined, it may have been served.
+// not change afterwards. After an error other than ErrDeclined, it may have been served.
 func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte) ([]byte, error) {
 	l := t.link(to, peerwire.Bulk)
 	if l == nil || len(request) > peerwire.MaxCallBytes {
@@ -52,8 +49,6 @@ func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte)
 	l.mu.Unlock()
 	if s == nil {
 		return nil, ErrDeclined
-	} else if s.peer.Version < peerwire.CallVersion {
-		return nil, ErrNoCalls
 	}
 	id, replied := rand.Uint64(), make(chan callReply, 1)
 	s.calls.pendingReplies.Store(id, replied)
@@ -109,15 +104,10 @@ func (s *session) serveCall(id uint64, request []byte) {
 	}
 }
 
-// putCall queues a CALL or REPLY if the queue has space and the connection's version supports those frames.
+// putCall queues a CALL or REPLY if the queue has space.
 func (q *sendQueue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
 	head := peerwire.AppendCall(nil, c)
-	q.mu.Lock()
-	if q.protocolVersion < peerwire.CallVersion {
-		q.mu.Unlock()
-		return false
-	}
-	f := q.reserveFrameLocked(callStream, int64(peerwire.HeaderLen+len(head)+len(message)), nil)
+	f := q.lockAndReserveFrame(callStream, int64(peerwire.HeaderLen+len(head)+len(message)), nil)
 	if f == nil {
 		return false
 	}

@@ -7,13 +7,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 )
 
 func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {
 	held := make(chan struct{}, maxConcurrentCalls)
-	nodes := newNodes(t, 3, func(o *Options) {
+	nodes := newNodes(t, 2, func(o *Options) {
 		o.Serve = func(ctx context.Context, request []byte) ([]byte, bool) {
 			if string(request) == "hold" {
 				held <- struct{}{}
@@ -21,9 +19,6 @@ func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {
 				return nil, true
 			}
 			return bytes.ToUpper(request), string(request) != "decline"
-		}
-		if o.Self == 3 {
-			o.minVersion, o.maxVersion = peerwire.MinVersion, peerwire.CallVersion-1
 		}
 	})
 	waitConnected(t, nodes)
@@ -39,9 +34,6 @@ func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {
 	calls.Wait()
 	if _, err := nodes[0].Call(t.Context(), 2, []byte("decline")); !errors.Is(err, ErrDeclined) {
 		t.Errorf("a declined call: %v", err)
-	}
-	if _, err := nodes[0].Call(t.Context(), 3, nil); !errors.Is(err, ErrNoCalls) {
-		t.Errorf("a call to an older node: %v", err)
 	}
 
 	for range maxConcurrentCalls {

@@ -59,7 +59,7 @@ func decodeClientAddrs(b []byte) (map[replica.NodeID]string, error) {
 func (l *link) warnOnClientAddrMismatch(theirs map[replica.NodeID]string) {
 	ours := l.t.addrs.Load().clients
 	if len(theirs) == 0 || len(ours) == 0 {
-		return // older versions send no addresses
+		return
 	}
 	all := maps.Clone(theirs)
 	maps.Copy(all, ours)

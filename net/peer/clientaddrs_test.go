@@ -17,8 +17,8 @@ func TestClientAddrs_DifferencesAreLogged(t *testing.T) {
 		caller map[replica.NodeID]string // what node 1 has; node 2 has what was agreed
 		want   []string
 	}{
-		"the same":         {agreed, nil},
-		"an older version": {nil, nil},
+		"the same":     {agreed, nil},
+		"no addresses": {nil, nil},
 		"another address": {map[replica.NodeID]string{1: "mq1:7188", 2: "mq2:7188", 3: "mq3:7189"},
 			[]string{`client_addr of node 3 is "mq3:7188" on node 2, "mq3:7189" on node 1`}},
 		"another node": {map[replica.NodeID]string{1: "mq1:7188", 2: "mq2:7188", 4: "mq4:7188"},
@@ -48,7 +48,7 @@ func TestClientAddrs_DifferencesAreLogged(t *testing.T) {
 	}
 }
 
-// Older versions refuse a HELLO of more than 512 bytes.
+// Every version refuses a HELLO of more than 512 bytes.
 func TestClientAddrs_FitIntoHello(t *testing.T) {
 	clients := make(map[replica.NodeID]string)
 	for id := range replica.NodeID(maxPeers + 1) {

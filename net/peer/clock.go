@@ -11,10 +11,10 @@ type ClockHandler interface {
 	Clock(from replica.NodeID, c peerwire.Clock)
 }
 
-// Clock sends a clock report. It does nothing without a connection, or if the peer's version has no such frame.
+// Clock sends a clock report. It does nothing without a connection.
 func (t *Transport) Clock(to replica.NodeID, c peerwire.Clock) {
 	if l := t.link(to, peerwire.Control); l != nil {
-		l.queue.putIfSupported(peerwire.ClockVersion, peerwire.KindClock, peerwire.AppendClock(nil, c))
+		l.queue.put(peerwire.KindClock, nil, peerwire.AppendClock(nil, c), nil)
 	}
 }
 

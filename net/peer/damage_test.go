@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -24,51 +23,39 @@ func (c flippingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Both ends must agree on what the checksum covers, whichever of them is older.
 func TestDamage_OnTheLinkNeverReachesTheHandler(t *testing.T) {
-	for _, oldest := range []uint8{peerwire.HeaderSumVersion - 1, peerwire.HeaderSumVersion} {
-		t.Run(fmt.Sprint("version ", oldest), func(t *testing.T) {
-			withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) {
-				var flipped atomic.Bool
-				nodes := newNodes(t, 2, func(o *Options) {
-					change(o)
-					if o.Self == 2 {
-						o.minVersion, o.maxVersion = peerwire.DelayVersion, oldest
-					}
-					o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-						conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-						if err != nil {
-							return nil, err
-						}
-						return flippingConn{conn, &flipped}, nil
-					}
-				})
-				waitConnected(t, nodes)
-				a, b := nodes[0], nodes[1]
-				damaged, intact := appendAt(1), appendAt(2)
-				a.Append(b.id, &damaged, randomBytes(100_000), nil)
-				b.rec.wait(t, "the end of the connection", 1, disconnectedOn(peerwire.Log, a.id))
-				a.rec.wait(t, "a new connection", 2, connectedOn(peerwire.Log, b.id))
-				a.Append(b.id, &intact, randomBytes(100_000), nil)
-				if got := b.rec.waitOne(t, "APPEND", a.id); got.append != intact {
-					t.Errorf("the handler got %+v", got.append)
+	withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) {
+		var flipped atomic.Bool
+		nodes := newNodes(t, 2, func(o *Options) {
+			change(o)
+			o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+				if err != nil {
+					return nil, err
 				}
-			})
+				return flippingConn{conn, &flipped}, nil
+			}
 		})
-	}
+		waitConnected(t, nodes)
+		a, b := nodes[0], nodes[1]
+		damaged, intact := appendAt(1), appendAt(2)
+		a.Append(b.id, &damaged, randomBytes(100_000), nil)
+		b.rec.wait(t, "the end of the connection", 1, disconnectedOn(peerwire.Log, a.id))
+		a.rec.wait(t, "a new connection", 2, connectedOn(peerwire.Log, b.id))
+		a.Append(b.id, &intact, randomBytes(100_000), nil)
+		if got := b.rec.waitOne(t, "APPEND", a.id); got.append != intact {
+			t.Errorf("the handler got %+v", got.append)
+		}
+	})
 }
 
-func TestChecksum_LeavesOutTheBodyOnlyWithTLSAndANewVersion(t *testing.T) {
+func TestChecksum_LeavesOutTheBodyOnlyWithTLS(t *testing.T) {
 	header := make([]byte, peerwire.HeaderLen)
-	for peer, coversBody := range map[Peer]bool{
-		{Version: peerwire.HeaderSumVersion}:                true,
-		{Version: peerwire.HeaderSumVersion - 1, TLS: true}: true,
-		{Version: peerwire.HeaderSumVersion, TLS: true}:     false,
-	} {
+	for peer, coversBody := range map[Peer]bool{{}: true, {TLS: true}: false} {
 		sums := &newSession(nil, &authenticatedConn{peer: peer}).checksums
 		for _, h := range []*peerwire.Hasher{&sums.in, &sums.out} {
 			if got := h.Sum(header, []byte{1}, nil) != h.Sum(header, []byte{2}, nil); got != coversBody {
-				t.Errorf("with version %d and TLS %t, the checksum covers the body: %t", peer.Version, peer.TLS, got)
+				t.Errorf("with TLS %t, the checksum covers the body: %t", peer.TLS, got)
 			}
 		}
 	}

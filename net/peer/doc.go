@@ -3,7 +3,7 @@
 //
 // # Connections
 //
-// Two nodes have separate connections for each lane, or class of traffic: control, log and bulk. Since version 9 the log
+// Two nodes have separate connections for each lane, or class of traffic: control, log and bulk. The log
 // lane has one for each log, up to 16. The node with the lower id dials, and redials with exponential backoff and
 // jitter; the other accepts. Both send on every connection. A new connection replaces its predecessor, which the dialer
 // has already abandoned. A link is such a series of connections.
@@ -42,7 +42,7 @@
 //	A -> D  CHALLENGE  A's identity, the version of this connection, a nonce
 //	D -> A  PROOF      HMAC-SHA256(secret, label of the dialer, both bodies)
 //	A -> D  WELCOME    HMAC-SHA256(secret, label of the acceptor, both bodies)
-//	A -> D  REFUSE     at any point instead: code u16, text (u16 length)
+//	either  REFUSE     at any point instead: code u16, text (u16 length)
 //
 // HELLO and CHALLENGE have the same layout; a later version may append to it:
 //
@@ -51,13 +51,12 @@
 //	|min  |max  |lane |idx|from u16 |to u16 |logs u16|level|cluster 16 bytes|nonce 32 bytes |
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
 //
-// idx numbers the connections of the log lane from version 9 on, and is otherwise 0.
+// idx numbers the connections of the log lane, and is otherwise 0.
 //
-// level is two bytes: the feature level that the node has persisted, and the highest that it supports. The first
-// release sends zeros.
+// level is two bytes: the feature level that the node has persisted, and the highest that it supports.
 //
 // HELLO continues with the client addresses in D's configuration. A compares them with its own, only to log a warning.
-// Older nodes neither send nor read them. A later version may append more.
+// A later version may append more.
 //
 //	 60   61      63
 //	+----+-------+-------+------+---------------------------------------------
@@ -65,8 +64,10 @@
 //	|    |u16    |u8     |      | does not fit: HELLO has 512 bytes at most
 //	+----+-------+-------+------+---------------------------------------------
 //
-// The version is the lower of the two maximums, if both nodes support it; a CHALLENGE has it as both min and max. The
-// secret is never sent. The dialer sends its proof first, so merely connecting yields nothing from which to guess the
+// The version is the lower of the two maximums; a CHALLENGE has it as both min and max. Either node refuses a version
+// below peerwire.OldestVersion, with a text that tells the other's operator what to do.
+//
+// The secret is never sent. The dialer sends its proof first, so merely connecting yields nothing from which to guess the
 // secret. The nonces prevent replay, and the labels prevent reflecting a proof to its sender. Each side compares the
 // cluster id and number of logs after verifying the other's proof; a node without a cluster matches any. The checksums
 // of each direction are seeded with eight bytes that are derived like the proofs.

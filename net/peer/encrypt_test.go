@@ -9,8 +9,6 @@ import (
 	"net"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
@@ -82,10 +80,13 @@ func TestTLS_OneNodeThatWantsItIsEnough(t *testing.T) {
 			waitConnected(t, nodes)
 			for i, n := range nodes {
 				other := nodes[1-i]
-				for _, e := range n.rec.wait(t, "lanes", int(peerwire.Lanes), func(e *event) bool { return e.what == "connected" }) {
-					if e.peer.TLS != (len(wants) > 0) {
-						t.Errorf("node %d says that the lane %v has TLS: %v", n.id, e.lane, e.peer.TLS)
+				for lane := range peerwire.Lanes {
+					l := n.link(other.id, lane)
+					l.mu.Lock()
+					if withTLS := l.currentSession.peer.TLS; withTLS != (len(wants) > 0) {
+						t.Errorf("node %d says that the lane %v has TLS: %v", n.id, lane, withTLS)
 					}
+					l.mu.Unlock()
 				}
 				f := appendAt(1)
 				if !n.Append(other.id, &f, words, nil) {
@@ -170,39 +171,6 @@ func TestTLS_ManInTheMiddleIsDetected(t *testing.T) {
 	}
 }
 
-// A node of a version without TLS ends the connection when it sees that it begins.
-func TestTLS_OlderNodesAreNamedAsTheReason(t *testing.T) {
-	old := listen(t)
-	var calls atomic.Int64
-	var accepting sync.WaitGroup
-	defer accepting.Wait()
-	defer func() { _ = old.Close() }()
-	accepting.Go(func() {
-		for {
-			conn, err := old.Accept()
-			if err != nil {
-				return
-			}
-			calls.Add(1)
-			_, _ = readHandshake(conn, peerwire.KindHello)
-			_ = conn.Close()
-		}
-	})
-	n := startNode(t, 1, listen(t), map[replica.NodeID]string{2: old.Addr().String()}, func(o *Options) {
-		shortTimeouts(o)
-		o.TLS = true
-	})
-	await.True(t, "the reason is reported", func() bool {
-		missing := n.Missing()
-		return len(missing) == 1 && strings.Contains(missing[0], "a node of an older version does not speak TLS")
-	})
-	before := calls.Load()
-	await.True(t, "the node dials again", func() bool { return calls.Load() > before+10*int64(peerwire.Lanes) })
-	if lines := strings.Count(n.logs.String(), "peer unreachable"); lines > 2 {
-		t.Errorf("%d lines were logged:\n%s", lines, n.logs.String())
-	}
-}
-
 // A dialer that does not use TLS gets the reason for its refusal.
 func TestTLS_PlainDialerGetsTheReason(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) { o.TLS = o.Self == 2 })
@@ -213,48 +181,5 @@ func TestTLS_PlainDialerGetsTheReason(t *testing.T) {
 	defer func() { _ = conn.Close() }()
 	if _, err := nodes[0].dialHandshake(conn, 2, linkID{lane: peerwire.Log}); !errors.Is(err, ErrPlain) || !strings.Contains(err.Error(), "peer_tls") {
 		t.Errorf("the caller is told %v", err)
-	}
-}
-
-// A node that is stopping accepts a connection, closes it, and refuses the next one.
-func TestTLS_AStoppingNodeIsNotTakenForAnOlderOne(t *testing.T) {
-	stopping := listen(t)
-	var accepting sync.WaitGroup
-	defer accepting.Wait()
-	defer func() { _ = stopping.Close() }()
-	accepting.Go(func() {
-		for {
-			conn, err := stopping.Accept()
-			if err != nil {
-				return
-			}
-			_ = conn.Close()
-		}
-	})
-	own := listen(t)
-	defer func() { _ = own.Close() }()
-	var stopped bool
-	tr, err := New(Options{
-		Self: 1, Listener: own, Peers: map[replica.NodeID]string{2: stopping.Addr().String()}, Secret: testSecret, TLS: true,
-		Handler: newRecorder(), Identity: func() Identity { return testIdentity }, HandshakeTimeout: await.Limit,
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			if stopped {
-				return nil, syscall.ECONNREFUSED
-			}
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	tr.ctx = t.Context() // not started, so that only the test dials
-	// Several restarts do not add up.
-	for range 2 * tlsHangUpsBeforeHint {
-		for _, want := range []error{errPeerClosed, syscall.ECONNREFUSED} {
-			if _, err := tr.link(2, peerwire.Control).dial(t.Context()); !errors.Is(err, want) || strings.Contains(err.Error(), "TLS") {
-				t.Fatalf("got %v, want %v", err, want)
-			}
-			stopped = !stopped
-		}
 	}
 }

@@ -271,6 +271,8 @@ type echoHandler struct {
 func (h *echoHandler) Connected(replica.NodeID, peerwire.Lane, Peer)             {}
 func (h *echoHandler) Disconnected(replica.NodeID, peerwire.Lane, error)         {}
 func (h *echoHandler) Writable(replica.NodeID, peerwire.Lane)                    {}
+func (h *echoHandler) LogLinkConnected(replica.NodeID, peerwire.LogLink)         {}
+func (h *echoHandler) LogLinkWritable(replica.NodeID, peerwire.LogLink)          {}
 func (h *echoHandler) Message(replica.NodeID, *replica.Message)                  {}
 func (h *echoHandler) Reject(replica.NodeID, *peerwire.Reject)                   {}
 func (h *echoHandler) Bulk(replica.NodeID, peerwire.BulkFrame, peerwire.Payload) {}

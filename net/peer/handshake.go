@@ -19,6 +19,7 @@ import (
 // HELLO and CHALLENGE; an older node ignores them but includes them in the proofs.
 const (
 	handshakeVersion      = 0
+	firstVersion          = 1 // of the protocol
 	nonceLen              = 32
 	proofLen              = sha256.Size
 	helloLen              = 60
@@ -52,7 +53,7 @@ var refusalErrors = map[uint16]error{
 	refusedPlaintext: ErrPlain,
 }
 
-// refusalError is a handshake failure with a REFUSE code. An acceptor sends it to the dialer.
+// refusalError is a handshake failure with a REFUSE code. It is sent to the other node.
 type refusalError struct {
 	code uint16
 	text string
@@ -149,12 +150,10 @@ func checksumSeed(secret []byte, label string, hello, challenge []byte) uint64 {
 // dialHandshake performs the dialer's side of the mutual authentication.
 func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, link linkID) (*authenticatedConn, error) {
 	me, secret := t.identity(), t.secretFor(conn)
+	// HELLO offers every earlier version. An acceptor that is too old then names its own, and can be told what to do.
 	h := hello{
-		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, linkID: link, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
+		minVersion: firstVersion, maxVersion: t.opt.maxVersion, linkID: link, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
 		featureLevel: me.Level, maxFeatureLevel: me.MaxLevel, clientAddrs: t.addrs.Load().clients,
-	}
-	if link.index > 0 { // an older node ignores the index, and would replace its only connection of the lane
-		h.minVersion = peerwire.LogLinksVersion
 	}
 	h.encode()
 	if err := writeHandshake(conn, peerwire.KindHello, h.encoded); err != nil {
@@ -168,11 +167,12 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, link linkID)
 	if err := c.decode(peerwire.KindChallenge, raw); err != nil {
 		return nil, err
 	}
-	if c.minVersion < h.minVersion || c.minVersion > h.maxVersion {
-		return nil, newRefusal(refusedVersion, "node %s chose version %d of the peer protocol, this one speaks %d to %d", t.nodeName(to), c.minVersion, h.minVersion, h.maxVersion)
-	}
 	if c.from != to {
 		return nil, newRefusal(refusedWrongNode, "node %s answered where node %s was expected: check the peers' addresses", t.nodeName(c.from), t.nodeName(to))
+	}
+	if err := t.checkVersion(to, c.minVersion); err != nil {
+		sendRefusal(conn, err)
+		return nil, err
 	}
 	proof := computeProof(secret, labelDialerProof, h.encoded, c.encoded)
 	if err := writeHandshake(conn, peerwire.KindProof, proof[:]); err != nil {
@@ -192,6 +192,18 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, link linkID)
 	a.checksumSeeds.out = checksumSeed(secret, labelDialerChecksums, h.encoded, c.encoded)
 	a.checksumSeeds.in = checksumSeed(secret, labelAcceptorChecksums, h.encoded, c.encoded)
 	return a, nil
+}
+
+// checkVersion returns a refusal unless this node supports the version that a handshake with a peer has arrived at.
+func (t *Transport) checkVersion(peer replica.NodeID, version uint8) error {
+	switch {
+	case version < peerwire.OldestVersion:
+		return t.refuseTooOld(peer, version)
+	case version > t.opt.maxVersion:
+		return newRefusal(refusedVersion, "node %s needs version %d of the peer protocol, but node %s speaks at most %d: upgrade it",
+			t.nodeName(peer), version, t.nodeName(t.opt.Self), t.opt.maxVersion)
+	}
+	return nil
 }
 
 func (h *hello) toPeer(conn net.Conn, version uint8) Peer {
@@ -241,17 +253,23 @@ func (t *Transport) acceptHandshake(raw net.Conn) (*authenticatedConn, error) {
 	if err == nil && first[0] != tlsHandshakeByte {
 		a.conn = raw
 	}
-	var r *refusalError
-	if errors.As(err, &r) {
-		if r.code == refusedSecret {
-			t.sleep(wrongSecretRefusalDelay) // makes guessing slow
-		}
-		body := binary.BigEndian.AppendUint16(nil, r.code)
-		text := r.text[:min(len(r.text), maxRefusalTextBytes)]
-		body = binary.BigEndian.AppendUint16(body, uint16(len(text)))
-		_ = writeHandshake(conn, peerwire.KindRefuse, append(body, text...)) // best effort
+	if errors.Is(err, ErrSecret) {
+		t.sleep(wrongSecretRefusalDelay) // makes guessing slow
 	}
+	sendRefusal(conn, err)
 	return a, err
+}
+
+// sendRefusal tells the other node why the handshake failed, if err is a refusal.
+func sendRefusal(conn net.Conn, err error) {
+	r, ok := errors.AsType[*refusalError](err)
+	if !ok {
+		return
+	}
+	body := binary.BigEndian.AppendUint16(nil, r.code)
+	text := r.text[:min(len(r.text), maxRefusalTextBytes)]
+	body = binary.BigEndian.AppendUint16(body, uint16(len(text)))
+	_ = writeHandshake(conn, peerwire.KindRefuse, append(body, text...)) // best effort
 }
 
 func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
@@ -263,11 +281,6 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 	if err := h.decode(peerwire.KindHello, raw); err != nil {
 		return nil, err
 	}
-	version := min(h.maxVersion, t.opt.maxVersion)
-	if version < h.minVersion || version < t.opt.minVersion {
-		return nil, newRefusal(refusedVersion, "node %s speaks versions %d to %d of the peer protocol, node %s speaks %d to %d",
-			t.nodeName(h.from), h.minVersion, h.maxVersion, t.nodeName(t.opt.Self), t.opt.minVersion, t.opt.maxVersion)
-	}
 	switch _, known := t.opt.Peers[h.from]; {
 	case h.to != t.opt.Self:
 		return nil, newRefusal(refusedWrongNode, "node %s was dialed, but this is node %s: check the peers' addresses", t.nodeName(h.to), t.nodeName(t.opt.Self))
@@ -275,11 +288,15 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 		return nil, newRefusal(refusedWrongNode, "node %s connected, but the peers of node %s don't name it: give all nodes the same peers", t.nodeName(h.from), t.nodeName(t.opt.Self))
 	case h.from > t.opt.Self:
 		return nil, newRefusal(refusedWrongNode, "node %s dialed node %s, but only the node with the lower id dials", t.nodeName(h.from), t.nodeName(t.opt.Self))
-	case !h.existsIn(version):
+	case !h.exists():
 		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.nodeName(h.from), h.linkID)
 	}
+	version := max(min(h.maxVersion, t.opt.maxVersion), h.minVersion)
+	if err := t.checkVersion(h.from, version); err != nil {
+		return nil, err
+	}
 	if _, ok := conn.(*encryptedConn); !ok && t.opt.TLS {
-		return nil, newRefusal(refusedPlaintext, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS unless it runs an older version",
+		return nil, newRefusal(refusedPlaintext, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS",
 			t.nodeName(h.from), t.nodeName(t.opt.Self), t.nodeName(h.from))
 	}
 	me, secret := t.identity(), t.secretFor(conn)

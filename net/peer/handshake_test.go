@@ -30,15 +30,12 @@ func TestHandshake_RefusesNodesThatDoNotBelongTogether(t *testing.T) {
 		"no secret":           {func(o *Options) { o.Secret = nil }, ErrSecret, "does not know the secret"},
 		"another cluster":     {identity(Identity{Cluster: replica.ClusterID{9}, Logs: 2}), ErrCluster, "belongs to cluster"},
 		"other logs":          {identity(Identity{Cluster: testIdentity.Cluster, Logs: 3}), ErrLogs, "node 2 has 3"},
-		"a later version":     {func(o *Options) { o.minVersion, o.maxVersion = 3, 4 }, ErrVersion, "node 2 speaks 3 to 4"},
-		"an earlier version":  {func(o *Options) { o.minVersion, o.maxVersion = 1, 1 }, ErrVersion, "node 2 speaks 1 to 1"},
 		"it expects others":   {func(o *Options) { o.Peers = map[replica.NodeID]string{7: "127.0.0.1:1"} }, ErrNode, "node 1 connected, but the peers of node 2 don't name it"},
 		"it is somebody else": {func(o *Options) { o.Self = 5 }, ErrNode, "node 2 was dialed, but this is node 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := newNodes(t, 2, func(o *Options) {
 				shortTimeouts(o)
-				o.minVersion, o.maxVersion = 2, 2
 				if o.Self == 2 {
 					c.change(o)
 				}
@@ -104,22 +101,24 @@ func TestHandshake_ReconnectTellsTheNewIdentity(t *testing.T) {
 	waitConnected(t, nodes)
 	formed.Store(true)
 	nodes[1].Reconnect()
-	nodes[0].rec.wait(t, "the new identity", 3, func(e *event) bool {
+	nodes[0].rec.wait(t, "the new identity", 2, func(e *event) bool {
 		return e.what == "connected" && e.peer.Identity == testIdentity
 	})
 }
 
+func isControlOrBulkConnected(e *event) bool { return e.what == "connected" && e.lane != peerwire.Log }
+
 // TestHandshake_VersionsThatDifferByOneAgreeOnTheLower is a rolling upgrade.
 func TestHandshake_VersionsThatDifferByOneAgreeOnTheLower(t *testing.T) {
 	nodes := newNodes(t, 3, func(o *Options) {
-		o.minVersion, o.maxVersion = 1, 1+uint8(o.Self%2) // nodes 1 and 3 are new
+		o.maxVersion = peerwire.NewestVersion + uint8(o.Self%2) // nodes 1 and 3 are new
 	})
 	waitConnected(t, nodes)
 	for _, n := range nodes {
-		for _, e := range n.rec.wait(t, "connections", 6, func(e *event) bool { return e.what == "connected" }) {
-			want := uint8(1)
+		for _, e := range n.rec.wait(t, "connections", 4, isControlOrBulkConnected) {
+			want := uint8(peerwire.NewestVersion)
 			if n.id != 2 && e.from != 2 {
-				want = 2
+				want++
 			}
 			if e.peer.Version != want {
 				t.Errorf("node %d speaks version %d with node %d", n.id, e.peer.Version, e.from)
@@ -132,12 +131,8 @@ func TestHandshake_VersionsThatDifferByOneAgreeOnTheLower(t *testing.T) {
 				n.Flushed(other.id, &f)
 				other.rec.waitOne(t, "FLUSHED", n.id)
 				n.Message(other.id, &m)
-				want := m
-				if n.id == 2 || other.id == 2 {
-					want.Space = replica.Space{} // the older version has no such field
-				}
-				if got := other.rec.waitOne(t, "MESSAGE", n.id).message; !reflect.DeepEqual(*got, want) {
-					t.Errorf("node %d says %+v, and node %d hears %+v", n.id, want, other.id, *got)
+				if got := other.rec.waitOne(t, "MESSAGE", n.id).message; !reflect.DeepEqual(*got, m) {
+					t.Errorf("node %d says %+v, and node %d hears %+v", n.id, m, other.id, *got)
 				}
 			}
 		}
@@ -215,7 +210,7 @@ func TestHandshake_ReflectedProofIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hello{minVersion: 4, maxVersion: 4, linkID: linkID{lane: peerwire.Log}, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
+	h := hello{minVersion: peerwire.NewestVersion, maxVersion: peerwire.NewestVersion, linkID: linkID{lane: peerwire.Log}, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
 	h.encode()
 	if err := writeHandshake(theirs, peerwire.KindChallenge, h.encoded); err != nil {
 		t.Fatal(err)
@@ -243,7 +238,7 @@ func TestHandshake_InvalidClientsAreClosedWithoutHarm(t *testing.T) {
 	})
 	waitConnected(t, nodes)
 	say := func(change func(h *hello)) []byte {
-		h := hello{minVersion: 4, maxVersion: 4, from: 1, to: 2}
+		h := hello{minVersion: peerwire.NewestVersion, maxVersion: peerwire.NewestVersion, from: 1, to: 2}
 		change(&h)
 		h.encode()
 		var b bytes.Buffer
@@ -424,7 +419,7 @@ func TestNew_RefusesOptionsThatCannotWork(t *testing.T) {
 
 func FuzzHandshake(f *testing.F) {
 	var b bytes.Buffer
-	h := hello{minVersion: 4, maxVersion: 4, from: 1, to: 2}
+	h := hello{minVersion: peerwire.NewestVersion, maxVersion: peerwire.NewestVersion, from: 1, to: 2}
 	h.encode()
 	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.encoded)
 	f.Add(b.Bytes())

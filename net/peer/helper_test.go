@@ -98,6 +98,14 @@ func (r *recorder) Writable(to replica.NodeID, lane peerwire.Lane) {
 	r.note(event{what: "writable", from: to, lane: lane})
 }
 
+func (r *recorder) LogLinkConnected(from replica.NodeID, link peerwire.LogLink) {
+	r.note(event{what: "connected", from: from, lane: peerwire.Log, logLink: link})
+}
+
+func (r *recorder) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
+	r.note(event{what: "writable", from: to, lane: peerwire.Log, logLink: link})
+}
+
 func (r *recorder) Message(from replica.NodeID, m *replica.Message) {
 	r.note(event{what: "MESSAGE", from: from, lane: peerwire.Control, message: m})
 }
@@ -161,8 +169,11 @@ func (r *recorder) waitOne(t *testing.T, what string, from replica.NodeID) event
 	return r.wait(t, what, 1, func(e *event) bool { return e.what == what && e.from == from })[0]
 }
 
+// connectedOn matches the connections of a lane's first link.
 func connectedOn(lane peerwire.Lane, from replica.NodeID) func(*event) bool {
-	return func(e *event) bool { return e.what == "connected" && e.lane == lane && e.from == from }
+	return func(e *event) bool {
+		return e.what == "connected" && e.lane == lane && e.logLink == 0 && e.from == from
+	}
 }
 
 func disconnectedOn(lane peerwire.Lane, from replica.NodeID) func(*event) bool {
@@ -205,7 +216,7 @@ func listen(t testing.TB) net.Listener {
 	return l
 }
 
-var testIdentity = Identity{Cluster: replica.ClusterID{1, 2, 3}, Logs: 2}
+var testIdentity = Identity{Cluster: replica.ClusterID{1, 2, 3}, Logs: 1}
 
 // newNodes starts n transports that connect to each other, numbered from 1; change may alter their options.
 func newNodes(t *testing.T, n int, change func(o *Options)) []*node {
@@ -267,6 +278,11 @@ func waitConnected(t *testing.T, nodes []*node) {
 			}
 			for lane := range peerwire.Lanes {
 				n.rec.wait(t, fmt.Sprintf("node %d to connect with %d on lane %v", n.id, other.id, lane), 1, connectedOn(lane, other.id))
+			}
+			for link := range peerwire.LogLink(min(n.opt.Identity().Logs, peerwire.MaxLogLinks)) {
+				n.rec.wait(t, "a log's connection", 1, func(e *event) bool {
+					return e.from == other.id && logEvent("connected", int(link))(e)
+				})
 			}
 		}
 	}

@@ -35,9 +35,9 @@ func (id linkID) String() string {
 	return fmt.Sprintf("%v-%d", id.lane, id.index)
 }
 
-// existsIn reports whether a protocol version has such a link.
-func (id linkID) existsIn(version uint8) bool {
-	if id.lane == peerwire.Log && version >= peerwire.LogLinksVersion {
+// exists reports whether the protocol has such a link.
+func (id linkID) exists() bool {
+	if id.lane == peerwire.Log {
 		return id.index < peerwire.MaxLogLinks
 	}
 	return id.lane < peerwire.Lanes && id.index == 0
@@ -55,9 +55,8 @@ type link struct {
 	stats         linkStats
 	wakeDialer    chan struct{} // see peerLinks.awaitDialable
 
-	loggedAddrMismatch    string // the difference that warnOnClientAddrMismatch last found
-	dialWithTLS           bool   // whether the next dial uses TLS
-	consecutiveTLSHangUps int    // consecutive dials that the peer ended during the TLS handshake
+	loggedAddrMismatch string // the difference that warnOnClientAddrMismatch last found
+	dialWithTLS        bool   // whether the next dial uses TLS
 
 	// incomingConns holds the newest connection from the peer, if the peer is the dialer.
 	incomingConns chan *authenticatedConn
@@ -159,16 +158,7 @@ func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
 	return c, err
 }
 
-// tlsHangUpsBeforeHint is how many TLS handshakes in a row a peer must break off before the error suggests that its
-// version lacks TLS. A node that is stopping breaks off a handshake in the same way, but then refuses connections.
-const tlsHangUpsBeforeHint = 3
-
-var errNoTLS = errors.New("the other node keeps closing the connection: check that it is running, and its version; " +
-	"a node of an older version does not speak TLS, which peer_tls requires")
-
 func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
-	hangUps := l.consecutiveTLSHangUps
-	l.consecutiveTLSHangUps = 0 // any other outcome ends the series
 	conn, err := l.t.opt.Dial(ctx, l.addr())
 	if err != nil {
 		return nil, err
@@ -179,15 +169,8 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 		}
 		c, err := l.t.newEncryptedConn(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
-			l.dialWithTLS = l.t.opt.TLS // the peer may have been restarted with another version
-			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
-				return nil, err
-			}
-			l.consecutiveTLSHangUps = hangUps + 1
-			if l.consecutiveTLSHangUps < tlsHangUpsBeforeHint {
-				return nil, errPeerClosed
-			}
-			return nil, errNoTLS
+			l.dialWithTLS = l.t.opt.TLS // the peer may have been restarted without peer_tls
+			return nil, err
 		}
 		return l.t.dialHandshake(c, l.peerID, l.linkID)
 	})
@@ -240,7 +223,7 @@ func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 
 	l.stats.connectCount.Add(1)
 	l.stats.protocolVersion.Store(uint32(c.peer.Version))
-	l.siblings.linkUp(l, &c.peer) // first, because the version decides which logs use the queue
+	l.siblings.linkUp(l, &c.peer)
 	l.queue.start(c.peer.Version, newDirectWriter(s))
 	if l.lane == peerwire.Control { // every lane carries the same addresses
 		l.warnOnClientAddrMismatch(c.clientAddrs)
@@ -252,7 +235,7 @@ func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 	l.mu.Lock()
 	l.currentSession = nil
 	l.mu.Unlock()
-	l.reportDisconnected(err)
+	l.t.opt.Handler.Disconnected(l.peerID, l.lane, err)
 	l.siblings.linkDown(l, err)
 }
 
@@ -260,38 +243,26 @@ func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 // disk has stopped cannot take the memory of the others.
 func (l *link) receiveLimit(p *Peer) int64 {
 	total := l.t.opt.Unreleased
-	if l.lane != peerwire.Log || p.Version < peerwire.LogLinksVersion {
+	if l.lane != peerwire.Log {
 		return total
 	}
 	logs := max(int64(l.t.logCount.Load()), int64(p.Logs), 1)
 	return max(total/min(logs, peerwire.MaxLogLinks), min(total, minUnreleasedBytes))
 }
 
-// logHandler returns the handler of this link's connection events, if that is not Options.Handler itself.
-func (l *link) logHandler() (LogLinkHandler, bool) {
-	h, ok := l.t.opt.Handler.(LogLinkHandler)
-	return h, ok && l.lane == peerwire.Log
-}
-
 func (l *link) reportConnected(p *Peer) {
-	if h, ok := l.logHandler(); ok {
-		h.LogLinkConnected(l.peerID, peerwire.LogLinkFor(p.Version, int(l.index)))
+	if l.lane == peerwire.Log {
+		l.t.opt.Handler.LogLinkConnected(l.peerID, peerwire.LogLink(l.index))
 	} else {
 		l.t.opt.Handler.Connected(l.peerID, l.lane, *p)
 	}
 }
 
-func (l *link) reportWritable(p *Peer) {
-	if h, ok := l.logHandler(); ok {
-		h.LogLinkWritable(l.peerID, peerwire.LogLinkFor(p.Version, int(l.index)))
+func (l *link) reportWritable() {
+	if l.lane == peerwire.Log {
+		l.t.opt.Handler.LogLinkWritable(l.peerID, peerwire.LogLink(l.index))
 	} else {
 		l.t.opt.Handler.Writable(l.peerID, l.lane)
-	}
-}
-
-func (l *link) reportDisconnected(err error) {
-	if _, ok := l.logHandler(); !ok {
-		l.t.opt.Handler.Disconnected(l.peerID, l.lane, err)
 	}
 }
 

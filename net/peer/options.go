@@ -71,8 +71,8 @@ type Options struct {
 	// Dial replaces the default dialer, for tests.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// minVersion and maxVersion let tests override the range of protocol versions that this node offers.
-	minVersion, maxVersion uint8
+	// maxVersion lets tests play a later release.
+	maxVersion uint8
 }
 
 // Identity describes a node to its peers in the handshake.
@@ -97,17 +97,20 @@ type Peer struct {
 	Addr string
 }
 
-// Handler receives frames and connection events. For each peer and lane the calls are sequential: Connected, the frames
-// of that connection in order, then Disconnected. Calls for different lanes are concurrent, so a method that blocks
-// delays only its own lane. The handler must call Release exactly once on each payload.
+// Handler receives frames and connection events. For each link the calls are sequential: Connected or LogLinkConnected,
+// the frames of that connection in order, then Disconnected. Calls for different links are concurrent, so a method that
+// blocks delays only its own link. The handler must call Release exactly once on each payload.
 type Handler interface {
-	// Connected says that frames can be sent on a lane from now on. What was sent on an earlier connection and not
-	// acknowledged is lost.
+	// Connected says that frames can be sent on the control or bulk lane from now on. What was sent on an earlier
+	// connection and not acknowledged is lost.
 	Connected(from replica.NodeID, lane peerwire.Lane, p Peer)
-	// Disconnected says that a lane's connection is gone, and why.
-	Disconnected(from replica.NodeID, lane peerwire.Lane, err error)
-	// Writable reports that the lane's queue has space again after a send was refused.
+	// Writable reports that the queue of the control or bulk lane has space again after a send was refused.
 	Writable(to replica.NodeID, lane peerwire.Lane)
+	// LogLinkConnected and LogLinkWritable are the same for the logs that one link of the log lane carries.
+	LogLinkConnected(from replica.NodeID, link peerwire.LogLink)
+	LogLinkWritable(to replica.NodeID, link peerwire.LogLink)
+	// Disconnected says that a connection of any lane is gone, and why.
+	Disconnected(from replica.NodeID, lane peerwire.Lane, err error)
 
 	// Message receives a message for replica.Node. The handler may keep m.
 	Message(from replica.NodeID, m *replica.Message)
@@ -117,16 +120,6 @@ type Handler interface {
 	Reject(from replica.NodeID, r *peerwire.Reject)
 	// Bulk receives a frame of the bulk lane. The handler may keep f. payload is nil if that kind of frame has none.
 	Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload)
-}
-
-// LogLinkHandler is a Handler that accepts a separate connection for each log. On the log lane it gets the calls below
-// instead of Connected, Disconnected and Writable, and calls for different connections are concurrent. For any other
-// Handler, the transport offers only the protocol versions before peerwire.LogLinksVersion.
-type LogLinkHandler interface {
-	// LogLinkConnected is like Handler.Connected, for the logs that link carries.
-	LogLinkConnected(from replica.NodeID, link peerwire.LogLink)
-	// LogLinkWritable is like Handler.Writable, for the logs that link carries.
-	LogLinkWritable(to replica.NodeID, link peerwire.LogLink)
 }
 
 const (
@@ -171,10 +164,7 @@ func (o *Options) setDefaults() {
 		o.Dial = netdial.Dialer{PerAddressTimeout: o.DialTimeout}.Dial
 	}
 	if o.maxVersion == 0 {
-		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.NewestVersion() // older versions lack formats of the base feature level
-		if _, ok := o.Handler.(LogLinkHandler); !ok {
-			o.maxVersion = peerwire.LogLinksVersion - 1
-		}
+		o.maxVersion = peerwire.NewestVersion
 	}
 }
 

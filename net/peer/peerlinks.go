@@ -23,8 +23,9 @@ type peerLinks struct {
 	all      []*link
 	logLinks [peerwire.MaxLogLinks]*link
 
-	// version and peerLogCount come from the latest handshake on any link.
-	version, peerLogCount atomic.Uint32
+	// peerLogCount comes from the latest handshake on any link.
+	peerLogCount atomic.Uint32
+	tooOld       atomic.Bool // see Neighbor.TooOld
 
 	mu sync.Mutex
 	// loggedAsConnected lets the peer's arrival and departure be logged once, not for each link.
@@ -53,28 +54,25 @@ func (p *peerLinks) find(id linkID) *link {
 
 // forLog returns the link that carries a log.
 func (p *peerLinks) forLog(log int) *link {
-	return p.logLinks[peerwire.LogLinkFor(uint8(p.version.Load()), log).Index]
+	return p.logLinks[peerwire.LogLinkFor(log)]
 }
 
 // logLinkCount returns how many links of the log lane carry the given number of logs.
-func (p *peerLinks) logLinkCount(logs uint32) int {
-	if p.version.Load() < peerwire.LogLinksVersion {
-		return 1
-	}
+func logLinkCount(logs uint32) int {
 	return int(min(max(logs, 1), peerwire.MaxLogLinks))
 }
 
 // usedLogLinks returns the links that carry this node's logs.
-func (p *peerLinks) usedLogLinks() []*link { return p.logLinks[:p.logLinkCount(p.t.logCount.Load())] }
+func (p *peerLinks) usedLogLinks() []*link { return p.logLinks[:logLinkCount(p.t.logCount.Load())] }
 
 // wantedLogLinkCount returns how many links of the log lane either node uses. Their numbers of logs can differ until
 // both have joined the cluster.
 func (p *peerLinks) wantedLogLinkCount() int {
-	return p.logLinkCount(max(p.t.logCount.Load(), p.peerLogCount.Load()))
+	return logLinkCount(max(p.t.logCount.Load(), p.peerLogCount.Load()))
 }
 
 // awaitDialable waits until l is worth dialing. The further links of the log lane wait for the control lane, which
-// shows that the peer is running, and in which version.
+// shows that the peer is running.
 func (p *peerLinks) awaitDialable(ctx context.Context, l *link) error {
 	for l.index > 0 && (p.all[peerwire.Control].isDown() || int(l.index) >= p.wantedLogLinkCount()) {
 		select {
@@ -99,7 +97,7 @@ func (p *peerLinks) wakeDialers() {
 func (p *peerLinks) linkUp(l *link, peer *Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.version.Store(uint32(peer.Version))
+	p.tooOld.Store(false)
 	p.peerLogCount.Store(uint32(peer.Logs))
 	p.wakeDialers()
 

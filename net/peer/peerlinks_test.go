@@ -9,38 +9,15 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
-	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-// linkRecorder is a recorder that accepts a connection for each log.
-type linkRecorder struct{ *recorder }
-
-func (r linkRecorder) LogLinkConnected(from replica.NodeID, link peerwire.LogLink) {
-	r.note(event{what: "connected", from: from, lane: peerwire.Log, logLink: link})
-}
-
-func (r linkRecorder) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
-	r.note(event{what: "writable", from: to, lane: peerwire.Log, logLink: link})
-}
-
-func useLogLinks(o *Options, logs uint16) {
-	o.Handler = linkRecorder{o.Handler.(*recorder)}
+func useLogs(o *Options, logs uint16) {
 	o.Identity = func() Identity { return Identity{Cluster: testIdentity.Cluster, Logs: logs} }
 }
 
 func logEvent(what string, log int) func(*event) bool {
 	return func(e *event) bool { return e.what == what && e.lane == peerwire.Log && e.logLink.Carries(log) }
-}
-
-func waitLogsConnected(t *testing.T, nodes []*node, logs int) {
-	t.Helper()
-	waitConnected(t, nodes)
-	for _, n := range nodes {
-		for log := range logs {
-			n.rec.wait(t, "a log's connection", 1, logEvent("connected", log))
-		}
-	}
 }
 
 // replicate sends a round of a log from a to b, and its acknowledgement back.
@@ -60,25 +37,19 @@ func replicate(t *testing.T, a, b *node, log int) {
 func TestLogLinks_EveryLogIsCarried(t *testing.T) {
 	for name, c := range map[string]struct {
 		logs        int
-		older       replica.NodeID
 		connections uint64
 	}{
-		"one log":              {1, 0, 1},
-		"four logs":            {4, 0, 4},
-		"more logs than links": {40, 0, peerwire.MaxLogLinks},
-		"an older dialer":      {4, 1, 1},
-		"an older acceptor":    {4, 2, 1},
+		"one log":              {1, 1},
+		"four logs":            {4, 4},
+		"more logs than links": {40, peerwire.MaxLogLinks},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) {
 				nodes := newNodes(t, 2, func(o *Options) {
-					useLogLinks(o, uint16(c.logs))
-					if o.Self == c.older {
-						o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.LogLinksVersion-1
-					}
+					useLogs(o, uint16(c.logs))
 					change(o)
 				})
-				waitLogsConnected(t, nodes, c.logs)
+				waitConnected(t, nodes)
 				for log := range c.logs {
 					replicate(t, nodes[0], nodes[1], log)
 					replicate(t, nodes[1], nodes[0], log)
@@ -100,21 +71,20 @@ func TestLogLinks_EveryLogIsCarried(t *testing.T) {
 func TestLogLinks_AreDialedOnceTheLogsAreOpen(t *testing.T) {
 	var logs atomic.Uint32
 	nodes := newNodes(t, 2, func(o *Options) {
-		useLogLinks(o, 0)
 		o.Identity = func() Identity { return Identity{Logs: uint16(logs.Load())} }
 	})
 	waitConnected(t, nodes)
 	logs.Store(3)
-	waitLogsConnected(t, nodes, 3)
+	waitConnected(t, nodes)
 	replicate(t, nodes[1], nodes[0], 2)
 }
 
 func TestLogLinks_AFullLogDelaysNoOther(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) {
-		useLogLinks(o, 2)
+		useLogs(o, 2)
 		o.Unreleased, o.LogQueue = 1<<20, 1<<20
 	})
-	waitLogsConnected(t, nodes, 2)
+	waitConnected(t, nodes)
 	a, b := nodes[0], nodes[1]
 	b.rec.hold.Store(true)
 	payload, f := randomBytes(600<<10), appendAt(1)
@@ -138,7 +108,7 @@ func TestLogLinks_OneFailsWhileTheOthersWork(t *testing.T) {
 	for broken := range 2 {
 		var blocked atomic.Bool
 		nodes := newNodes(t, 2, func(o *Options) {
-			useLogLinks(o, 2)
+			useLogs(o, 2)
 			o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 				if blocked.Load() {
 					return nil, errors.New("no new connections")
@@ -146,7 +116,7 @@ func TestLogLinks_OneFailsWhileTheOthersWork(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, "tcp", addr)
 			}
 		})
-		waitLogsConnected(t, nodes, 2)
+		waitConnected(t, nodes)
 		blocked.Store(true)
 		nodes[0].logLink(2, uint16(broken)).closeSession(errPeerGone)
 		for i, n := range nodes {
@@ -173,19 +143,14 @@ func TestLogLinks_OneFailsWhileTheOthersWork(t *testing.T) {
 }
 
 func TestLogLinks_HandshakeRefusesALinkThatDoesNotExist(t *testing.T) {
-	for version, index := range map[uint8]uint8{peerwire.LogLinksVersion - 1: 1, peerwire.LogLinksVersion: peerwire.MaxLogLinks} {
-		nodes := newNodes(t, 2, func(o *Options) {
-			useLogLinks(o, 2)
-			if o.Self == 2 {
-				o.minVersion, o.maxVersion = peerwire.DelayVersion, version
-			}
-		})
+	nodes := newNodes(t, 2, nil)
+	for _, link := range []linkID{{peerwire.Log, peerwire.MaxLogLinks}, {peerwire.Bulk, 1}, {peerwire.Lanes, 0}} {
 		conn, err := net.Dial("tcp", nodes[1].Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := nodes[0].dialHandshake(conn, 2, linkID{peerwire.Log, index}); err == nil {
-			t.Errorf("version %d accepted link %d", version, index)
+		if _, err := nodes[0].dialHandshake(conn, 2, link); err == nil {
+			t.Errorf("link %v was accepted", link)
 		}
 		_ = conn.Close()
 	}

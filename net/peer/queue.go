@@ -4,7 +4,6 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
-	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
 // frameHeadBytes is the space for a frame's header and the fixed fields before its payload.
@@ -157,32 +156,6 @@ func (q *sendQueue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Relea
 	f.setHeaderAndBody(q.protocolVersion, k, len(body), rest, owner)
 	q.sendReservedAndUnlock()
 	return true
-}
-
-// putMessage queues a MESSAGE, encoded for the connection's version.
-func (q *sendQueue) putMessage(m *replica.Message) bool {
-	q.mu.Lock()
-	body := peerwire.AppendMessage(nil, q.protocolVersion, m)
-	f := q.reserveFrameLocked(mainStream, int64(peerwire.HeaderLen+len(body)), nil)
-	if f == nil {
-		return false
-	}
-	f.setHeaderAndBody(q.protocolVersion, peerwire.KindMessage, 0, body, nil)
-	q.sendReservedAndUnlock()
-	return true
-}
-
-// putIfSupported queues a frame unless the connection's version is older than since. body must not change afterwards.
-func (q *sendQueue) putIfSupported(since uint8, k peerwire.Kind, body []byte) {
-	q.mu.Lock()
-	if q.protocolVersion < since {
-		q.mu.Unlock()
-		return
-	}
-	if f := q.reserveFrameLocked(mainStream, int64(peerwire.HeaderLen+len(body)), nil); f != nil {
-		f.setHeaderAndBody(q.protocolVersion, k, 0, body, nil)
-		q.sendReservedAndUnlock()
-	}
 }
 
 // putFlushedAck queues a FLUSHED, replacing any of the same log. It fails only if there is no connection.

@@ -64,7 +64,7 @@ func newSession(l *link, c *authenticatedConn) *session {
 	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), readBuf: make([]byte, readBufferBytes)}
 	s.checksums.out.Seed(c.checksumSeeds.out)
 	s.checksums.in.Seed(c.checksumSeeds.in)
-	if c.peer.TLS && c.peer.Version >= peerwire.HeaderSumVersion { // TLS authenticates every byte
+	if c.peer.TLS { // TLS authenticates every byte
 		s.checksums.out.SkipBodies()
 		s.checksums.in.SkipBodies()
 	}
@@ -290,7 +290,7 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 		s.handlePingOrPong(k, binary.BigEndian.Uint64(body))
 	case peerwire.KindMessage:
 		m := new(replica.Message)
-		if err := peerwire.DecodeMessage(body, s.peer.Version, m); err != nil {
+		if err := peerwire.DecodeMessage(body, m); err != nil {
 			return err
 		}
 		h.Message(from, m)
@@ -359,7 +359,7 @@ func (s *session) writeLoop() error {
 	for {
 		q.takeBatch(&s.batch)
 		if s.batch.queueWritableAgain {
-			s.link.reportWritable(&s.peer)
+			s.link.reportWritable()
 		}
 		if !s.batch.empty() {
 			if err := s.writeCurrentBatch(); err != nil {

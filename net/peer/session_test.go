@@ -161,7 +161,7 @@ func TestPayload_PoolKeepsNoMoreThanItMay(t *testing.T) {
 func FuzzSession(f *testing.F) {
 	f.Add(uint8(1), uint8(peerwire.KindFlushed), uint8(0), make([]byte, peerwire.FlushedLen), []byte{})
 	f.Add(uint8(1), uint8(peerwire.KindAppend), uint8(0), make([]byte, peerwire.AppendLen), frame(1, peerwire.KindPing, 0, make([]byte, 8)))
-	f.Add(uint8(0), uint8(peerwire.KindMessage), uint8(0), peerwire.AppendMessage(nil, 1, &replica.Message{Kind: 1}), []byte("x"))
+	f.Add(uint8(0), uint8(peerwire.KindMessage), uint8(0), peerwire.AppendMessage(nil, &replica.Message{Kind: 1}), []byte("x"))
 	records := append((&peerwire.Records{Part: peerwire.Part{Number: 1}, First: 1, Count: 1}).AppendBody(nil), "records"...)
 	f.Add(uint8(2), uint8(peerwire.KindRecords), uint8(1), s2.Encode(nil, records), []byte{})
 	f.Fuzz(func(t *testing.T, lane, kind, flags uint8, body, rest []byte) {

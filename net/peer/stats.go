@@ -35,6 +35,8 @@ func (t *Transport) Missing() (list []string) {
 		l.mu.Unlock()
 		switch {
 		case connected:
+		case t.links[id].tooOld.Load():
+			list = append(list, TooOldMessage(t.nodeName(id)))
 		case dialErr != nil:
 			list = append(list, fmt.Sprintf("node %s (%s): %v", t.nodeName(id), l.addr(), dialErr))
 		case l.isDialer():

@@ -18,8 +18,8 @@ type Neighbor struct {
 	Degraded bool
 	// Seen is true once the peer has been connected to this process.
 	Seen bool
-	// Legacy is true if the peer's protocol version has no STATUS frame.
-	Legacy bool
+	// TooOld is true if the peer was refused for its release, and has not connected since.
+	TooOld bool
 	// MaxLevel is the highest feature level that the peer supports, or 0 without a connection.
 	MaxLevel uint8
 	// Status is the peer's latest report on the current connection, or nil. It is read-only.
@@ -35,20 +35,9 @@ func (t *Transport) Neighbors() []Neighbor {
 	return list
 }
 
-// HasPeerBefore reports whether some peer's latest connection had a protocol version below the given one. That peer may
-// be down now. One that this process has never been connected to does not count.
-func (t *Transport) HasPeerBefore(version uint8) bool {
-	for _, p := range t.links {
-		if last := p.version.Load(); last != 0 && last < uint32(version) {
-			return true
-		}
-	}
-	return false
-}
-
 func (p *peerLinks) neighbor() Neighbor {
 	control, logLinks := p.all[peerwire.Control], p.usedLogLinks()
-	n := Neighbor{ID: control.peerID, Seen: true}
+	n := Neighbor{ID: control.peerID, Seen: true, TooOld: p.tooOld.Load()}
 	for _, l := range p.all[:peerwire.Lanes] {
 		n.Seen = n.Seen && l.stats.connectCount.Load() > 0
 	}
@@ -58,8 +47,7 @@ func (p *peerLinks) neighbor() Neighbor {
 	if s == nil {
 		return n
 	}
-	n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.peerStatus.Load()
-	n.MaxLevel = s.peer.MaxLevel
+	n.Status, n.MaxLevel = s.peerStatus.Load(), s.peer.MaxLevel
 	n.Connected = !p.all[peerwire.Bulk].isDown() && slices.ContainsFunc(logLinks, func(l *link) bool { return !l.isDown() })
 	n.Degraded = n.Connected && anyDown(logLinks)
 	return n
@@ -93,7 +81,7 @@ func (t *Transport) reportStatus() {
 		}
 		body := peerwire.AppendStatus(nil, &status)
 		for _, p := range t.links {
-			p.all[peerwire.Control].queue.putIfSupported(peerwire.FeatureVersion, peerwire.KindStatus, body)
+			p.all[peerwire.Control].queue.put(peerwire.KindStatus, nil, body, nil)
 		}
 	}
 }

@@ -7,18 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
-func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {
+func TestStatus_ReportsHealthAndLinks(t *testing.T) {
 	var healthy atomic.Bool
 	nodes := newNodes(t, 3, func(o *Options) {
 		o.Healthy, o.PingInterval = healthy.Load, 5*time.Millisecond
-		if o.Self == 3 {
-			o.minVersion, o.maxVersion = peerwire.MinVersion, peerwire.FeatureVersion-1
-		}
 	})
 	waitConnected(t, nodes)
 	node2Reports := func(ok bool, connected ...replica.NodeID) {
@@ -31,13 +27,6 @@ func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {
 	node2Reports(false, 1, 3)
 	healthy.Store(true)
 	node2Reports(true, 1, 3)
-
-	// The lane is ordered, so any STATUS sent to node 3 arrives before this message.
-	nodes[1].Message(3, &replica.Message{Kind: 1})
-	nodes[2].rec.waitOne(t, "MESSAGE", 2)
-	if got, want := nodes[2].Neighbors()[1], (Neighbor{ID: 2, Connected: true, Seen: true, Legacy: true}); got != want {
-		t.Errorf("the older node sees %+v, want %+v", got, want)
-	}
 
 	nodes[2].Close()
 	node2Reports(true, 1)

@@ -92,9 +92,7 @@ func (t *Transport) Start(ctx context.Context) error {
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.running.Go(t.accept)
-	if t.opt.maxVersion >= peerwire.LogLinksVersion {
-		t.running.Go(t.followLogCount)
-	}
+	t.running.Go(t.followLogCount)
 	if t.opt.Healthy != nil {
 		t.running.Go(t.reportStatus)
 	}
@@ -299,7 +297,7 @@ func (t *Transport) logLink(to replica.NodeID, log uint16) *link {
 // is full.
 func (t *Transport) Message(to replica.NodeID, m *replica.Message) bool {
 	l := t.link(to, peerwire.Control)
-	return l != nil && l.countIfRefused(l.queue.putMessage(m))
+	return l != nil && l.countIfRefused(l.queue.put(peerwire.KindMessage, nil, peerwire.AppendMessage(nil, m), nil))
 }
 
 // Append sends a round. If it returns true, the transport has taken over one reference to owner, which keeps payload

@@ -13,7 +13,7 @@ import (
 )
 
 func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
-	nodes := newNodes(t, 3, nil)
+	nodes := newNodes(t, 3, func(o *Options) { useLogs(o, 2) })
 	waitConnected(t, nodes)
 	for _, n := range nodes {
 		if logs := n.logs.String(); strings.Count(logs, "peer connected") < 2 || strings.Contains(logs, "a lane is connected") {
@@ -23,8 +23,8 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 			if n == other {
 				continue
 			}
-			c := n.rec.wait(t, "connected", 1, connectedOn(peerwire.Log, other.id))[0]
-			if c.peer.Identity != testIdentity || c.peer.Version != peerwire.LogLinksVersion-1 {
+			c := n.rec.wait(t, "connected", 1, connectedOn(peerwire.Control, other.id))[0]
+			if c.peer.Identity != other.opt.Identity() || c.peer.Version != peerwire.NewestVersion {
 				t.Errorf("node %d sees node %d as %+v", n.id, other.id, c.peer)
 			}
 			a := peerwire.Append{
@@ -69,7 +69,7 @@ func manySenders(t *testing.T, change func(o *Options)) {
 		running.Go(func() {
 			for i := range each {
 				f := appendAt(i + 1)
-				f.Log = uint16(sender)
+				f.Log = uint16(sender * peerwire.MaxLogLinks) // all share one connection
 				for !a.Append(b.id, &f, payload[:1+(i*i*(sender+1))%len(payload)], nil) {
 					runtime.Gosched()
 				}
@@ -81,14 +81,15 @@ func manySenders(t *testing.T, change func(o *Options)) {
 	next := make([]replica.Index, senders)
 	for _, e := range b.rec.wait(t, "all rounds", senders*each, func(e *event) bool { return e.what == "APPEND" }) {
 		i := int(e.append.Point.Index) - 1
-		if e.append.Prev.Index != next[e.append.Log] || !bytes.Equal(e.payload, payload[:1+(i*i*(int(e.append.Log)+1))%len(payload)]) {
+		sender := int(e.append.Log) / peerwire.MaxLogLinks
+		if e.append.Prev.Index != next[sender] || !bytes.Equal(e.payload, payload[:1+(i*i*(sender+1))%len(payload)]) {
 			t.Fatalf("out of turn: %+v", e.append)
 		}
-		next[e.append.Log]++
+		next[sender]++
 	}
 	for sender := range senders {
 		b.rec.wait(t, "the last FLUSHED", 1, func(e *event) bool {
-			return e.what == "FLUSHED" && e.flushed.Log == uint16(sender) && e.flushed.Index == each
+			return e.what == "FLUSHED" && e.flushed.Log == uint16(sender*peerwire.MaxLogLinks) && e.flushed.Index == each
 		})
 	}
 }

@@ -13,8 +13,7 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/cluster/peerwire/frame.go", Old: "NewestVersion() uint8 { return 10 }",
-		New: "NewestVersion() uint8 { return 11 }"},
+	{File: "engine/cluster/peerwire/frame.go", Old: "NewestVersion = 10", New: "NewestVersion = 11"},
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 

@@ -64,17 +64,17 @@ func verifyOnOneNode(ds *dataset, backup string) {
 	ds.movedTo(d).verifyCopy()
 }
 
-// verifyOnThreeNodes leaves one node dead at first.
+// verifyOnThreeNodes then kills the leader. It cannot be dead from the start, because restored nodes hold their first
+// election only when all three run.
 func verifyOnThreeNodes(ds *dataset, backup string) {
-	const dead = 0
 	d := restoreInto(ds, topology{"cluster", harness.ClusterSize, fourShards.shards}, backup)
 	defer d.killAll()
-	d.startAllBut(dead)
-	ds.movedTo(d).verifyCopy()
-	d.launch(dead, current)
-	d.awaitHealthy()
-	d.lead(dead)
+	d.startAll(current)
 	ds.movedTo(d).verifyMessages()
+	order := d.leaderLast()
+	d.Kill(order[2])
+	d.AwaitHealthy(order[:2]...)
+	ds.movedTo(d).verifyCopy()
 }
 
 // restoreInto returns a new deployment that has the backup of a dataset, and has not started.

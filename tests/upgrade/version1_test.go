@@ -38,7 +38,7 @@ func (d *deployment) readVersion1(topic, group string, count int) (lines []strin
 	check(t, err)
 	_, err = conn.Subscribe(&protocol.Sub{
 		Group: []byte(group), TopicID: declared.TopicID, Partition: protocol.AnyPartition, CreditCount: uint16(count),
-		CreditBytes: 1 << 20,
+		CreditBytes: 1 << 20, Flags: protocol.SubFlagStream,
 	})
 	check(t, err)
 	check(t, conn.Net().SetReadDeadline(time.Now().Add(await.Limit)))

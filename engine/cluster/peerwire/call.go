@@ -5,9 +5,6 @@ import (
 	"fmt"
 )
 
-// CallVersion is the first peer protocol version that has the frames CALL and REPLY.
-const CallVersion = 6
-
 const callHeaderLen = 8 + 1
 
 // MaxCallBytes is the largest message of a CALL or REPLY.

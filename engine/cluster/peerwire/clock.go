@@ -6,9 +6,6 @@ import (
 	"time"
 )
 
-// ClockVersion is the first peer protocol version that has the CLOCK frame.
-const ClockVersion = 7
-
 // MaxClockSteps is how many clock jumps (ClockStep) a CLOCK frame can carry.
 const MaxClockSteps = 64
 

@@ -7,22 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 )
 
-// deviceSpaceVersion is the first version whose messages carry replica.Message.Devices. They end the body, each as:
-//
-//	full u8 | room u64 | count u16 | count * log u16
-const deviceSpaceVersion = 9
-
 // maxDevices is the most devices in a message. The logs of any others count as being on the fullest.
 const maxDevices = math.MaxUint8
 
-// devicesToSend returns the devices of m that a protocol version can carry.
-func devicesToSend(version uint8, m *replica.Message) []replica.DeviceSpace {
-	if version < deviceSpaceVersion {
-		return nil
-	}
-	return m.Devices[:min(len(m.Devices), maxDevices)]
-}
-
+// appendDevices appends the devices that end the body of a MESSAGE, each as:
+//
+//	full u8 | room u64 | count u16 | count * log u16
 func appendDevices(b []byte, devices []replica.DeviceSpace) []byte {
 	for _, d := range devices {
 		var full byte

@@ -18,11 +18,11 @@
 // during the handshake. flags bit0 marks a body that is compressed with S2, which only the bulk lane uses. MaxBody also
 // bounds the decompressed body.
 //
-// Since version 8, the checksum leaves out the body on a connection with TLS, which detects damage by itself.
+// The checksum leaves out the body on a connection with TLS, which detects damage by itself.
 //
 // # Lanes
 //
-// Each pair of nodes has three connections, called lanes, so that large frames do not delay small ones: control for
+// Each pair of nodes has three lanes, so that large frames do not delay small ones: control for
 // heartbeats and elections, log for rounds and their acknowledgements, and bulk for long transfers. All lanes carry
 // PING and PONG, which echoes the u64 of the PING.
 //
@@ -32,36 +32,34 @@
 //
 //	 0    1     2      3        4      5     6       8         12       14          16
 //	+----+-----+------+--------+------+-----+-------+---------+--------+-----------+---------
-//	|kind|stage|reason|standing|flags |  0  |logs   |epoch u32|ends n  |commits m  |cluster
+//	|kind|stage|reason|standing|flags |d u8 |logs   |epoch u32|ends n  |commits m  |cluster
 //	|u8  |u8   |u8    |u8      |bit0 granted|u16    |         |u16     |u16        |16 bytes
 //	|    |     |      |        |bit1 confirmed      |         |        |           |
 //	|    |     |      |        |bit2 full           |         |        |           |
-//	|    |     |      |        |bit3 nominated (v5) |         |        |           |
+//	|    |     |      |        |bit3 nominated      |         |        |           |
 //	+----+-----+------+--------+------+-----+-------+---------+--------+-----------+---------
-//	 32           40          48         56         64
-//	+------------+-----------+----------+----------+------------------------------------------+-------------+
-//	|instance u64|session u64|sent i64  |room u64  |epoch u32, index u64, commit u64,         |commit u64   |
-//	|            |           |          |          |floor epoch u32, floor index u64  n times |      m times|
-//	+------------+-----------+----------+----------+------------------------------------------+-------------+
+//	 32           40          48         56        64        66            68        76            84
+//	+------------+-----------+----------+---------+---------+-------------+---------+-------------+
+//	|instance u64|session u64|sent i64  |room u64 |level u16|max_level u16|lease i64|heartbeat i64|
+//	+------------+-----------+----------+---------+---------+-------------+---------+-------------+
 //
-// Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the
-// ends begin at 68. Version 10 adds lease i64 and heartbeat i64 after those, in nanoseconds: the ends begin at 84.
+// Times are in nanoseconds. Three lists follow:
 //
-// From version 9 on, byte 5 counts the devices that end the body. Each is full u8, room u64, a count u16, and that many
-// logs u16. A node with one device sends none.
+//	n ends     epoch u32, index u64, commit u64, floor epoch u32, floor index u64
+//	m commits  commit u64
+//	d devices  full u8, room u64, count u16, and that many logs u16; a node with one device sends none
 //
 // In the responses to INSTALL and heartbeats, and in RESIGN, logs holds the sender's replica.Unfitness instead.
 //
 // # Lane control: STATUS
 //
-// Since version 5 a node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n
-// times: node u16.
+// A node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n times: node u16.
 //
 // # Lane control: CLOCK
 //
-// Since version 7 every node sends every other its clocks, on a new connection and then twice a second: sent i64, echo
-// i64, host i64, broker i64, confirmed_ago i64, count u8, and count steps of ago i64, size i64, the oldest first. All
-// times are in nanoseconds, and count is at most 64. See Clock.
+// Every node sends every other its clocks, on a new connection and then twice a second: sent i64, echo i64, host i64,
+// broker i64, confirmed_ago i64, count u8, and count steps of ago i64, size i64, the oldest first. All times are in
+// nanoseconds, and count is at most 64. See Clock.
 //
 // # Lane log
 //
@@ -115,6 +113,6 @@
 //
 // # Lane bulk: CALL and REPLY
 //
-// Since version 6 a node can send another an opaque request, such as a forwarded Kafka request. Both frames are id u64,
-// declined u8, message. They belong to no transfer. Only a REPLY may be declined, and then has no message.
+// A node can send another an opaque request, such as a forwarded Kafka request. Both frames are id u64, declined u8,
+// message. They belong to no transfer. Only a REPLY may be declined, and then has no message.
 package peerwire

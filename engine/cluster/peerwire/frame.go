@@ -8,43 +8,18 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// MinVersion and MaxVersion are the lowest and highest peer protocol versions of MortarMQ's first release. For this
-// build's highest version, see NewestVersion. Two nodes use the highest version that both support; see package
-// net/peer. Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and signals support for
-// the metadata changes that retention makes. Version 4 adds TRIMMED and delayed messages.
+// These bound the protocol versions of this build. Two nodes use the highest version that both support.
+//
+// To change a frame or add a kind, raise NewestVersion, and let package net/peer use the change only on a connection
+// whose version has it.
 const (
-	MinVersion = 1
-	MaxVersion = 4
+	// OldestVersion is the version of OldestRelease.
+	OldestVersion = 10
+	NewestVersion = 10
 )
 
-// CurrentVersion is the highest version of the release that introduced feature level 2. Despite its name it is not
-// updated, because the value of an exported constant must not change. Use NewestVersion for this build.
-const CurrentVersion = 5
-
-// NewestVersion returns the highest version that this build supports. It is a function because the value of an exported
-// constant must not change between releases.
-func NewestVersion() uint8 { return 10 }
-
-// leaseVersion is the first version whose messages carry the sender's lease and heartbeat interval.
-const leaseVersion = 10
-
-// HeaderSumVersion is the first peer protocol version whose checksums leave out the body on a connection with TLS.
-const HeaderSumVersion = 8
-
-// FeatureVersion is the first peer protocol version whose messages carry feature levels.
-const FeatureVersion = 5
-
-// RetentionVersion is the first peer protocol version that supports retention.
-const RetentionVersion = 3
-
-// DelayVersion is the first peer protocol version that supports delayed messages and the TRIMMED frame.
-const DelayVersion = 4
-
-// KafkaDelayVersion is the first peer protocol version whose nodes honor the delay headers of Kafka producers.
-const KafkaDelayVersion = 10
-
-// diskSpaceVersion is the first version whose messages carry replica.Message.Space.
-const diskSpaceVersion = 2
+// OldestRelease is the oldest release that can run in one cluster with this build.
+const OldestRelease = "0.9.0"
 
 const (
 	// HeaderLen is the length in bytes of a frame's header.
@@ -81,8 +56,8 @@ const (
 	KindPong      Kind = 9
 
 	KindMessage Kind = 16 // lane control: a message of replica.Node
-	KindStatus  Kind = 17 // since FeatureVersion
-	KindClock   Kind = 18 // since ClockVersion
+	KindStatus  Kind = 17
+	KindClock   Kind = 18
 
 	KindAppend  Kind = 32 // lane log
 	KindFlushed Kind = 33
@@ -100,7 +75,7 @@ const (
 	KindCatchupCancel Kind = 57
 	KindBehind        Kind = 58
 	KindTrimmed       Kind = 59
-	KindCall          Kind = 60 // since CallVersion
+	KindCall          Kind = 60
 	KindReply         Kind = 61
 )
 

@@ -106,11 +106,9 @@ func TestFrame_BytesAreFrozen(t *testing.T) {
 		{"probe", putAppend(&testProbe), "0001 0000 00000009 00000007 00000000 000000000000000c 000000000000000b"},
 		{"FLUSHED", putFlushed(&testFlushed), "0003 01 00 00000005 0102030405060708 f1f2f3f4f5f6f7f8"},
 		{"REJECT", putReject(&testReject), "0003 05 00 00000005 00000006 00000004 000000000000004d 0000000000000046 0000000000000009"},
-		{"MESSAGE", AppendMessage(nil, 2, &testMessage), "08 02 03 01 07 00 0002 01020304 0002 0002 c00000000000000000000000000000cf" +
-			"1112131415161718 2122232425262728 00000000b2d05e00 3132333435363738 00000003 000000000000001e 000000000000001d 00000002 000000000000001d" +
-			"00000004 0000000000000028 0000000000000026 00000005 0000000000000032 000000000000001c 0000000000000025"},
-		{"MESSAGE of version 1", AppendMessage(nil, 1, &testMessage), "08 02 03 01 03 00 0002 01020304 0002 0002 c00000000000000000000000000000cf" +
-			"1112131415161718 2122232425262728 00000000b2d05e00 00000003 000000000000001e 000000000000001d 00000002 000000000000001d" +
+		{"MESSAGE", AppendMessage(nil, &testMessage), "08 02 03 01 07 00 0002 01020304 0002 0002 c00000000000000000000000000000cf" +
+			"1112131415161718 2122232425262728 00000000b2d05e00 3132333435363738 0000 0000 0000000000000000 0000000000000000" +
+			"00000003 000000000000001e 000000000000001d 00000002 000000000000001d" +
 			"00000004 0000000000000028 0000000000000026 00000005 0000000000000032 000000000000001c 0000000000000025"},
 	} {
 		if want := unhex(t, c.want); !bytes.Equal(c.got, want) {
@@ -150,12 +148,8 @@ func TestDecode_IsTheInverseOfEncode(t *testing.T) {
 	}
 	for _, want := range []replica.Message{testMessage, {Kind: replica.KindResign, Epoch: 1}} {
 		var m replica.Message
-		if err := DecodeMessage(AppendMessage(nil, MaxVersion, &want), MaxVersion, &m); err != nil || !reflect.DeepEqual(m, want) {
+		if err := DecodeMessage(AppendMessage(nil, &want), &m); err != nil || !reflect.DeepEqual(m, want) {
 			t.Errorf("MESSAGE: %+v, %v", m, err)
-		}
-		want.Space = replica.Space{} // which version 1 doesn't tell
-		if err := DecodeMessage(AppendMessage(nil, 1, &want), 1, &m); err != nil || !reflect.DeepEqual(m, want) {
-			t.Errorf("MESSAGE of version 1: %+v, %v", m, err)
 		}
 	}
 	for _, c := range bulkCases() {
@@ -166,22 +160,15 @@ func TestDecode_IsTheInverseOfEncode(t *testing.T) {
 	}
 }
 
-// kindOldMessage stands for a MESSAGE of version 1.
-const kindOldMessage Kind = 200
-
 // decodeAny decodes the body of a frame of any kind and returns it encoded again.
 func decodeAny(k Kind, b []byte) (again []byte, err error) {
 	switch k {
-	case KindMessage, kindOldMessage:
-		version := uint8(MaxVersion)
-		if k == kindOldMessage {
-			version = 1
-		}
+	case KindMessage:
 		var m replica.Message
-		if err := DecodeMessage(b, version, &m); err != nil {
+		if err := DecodeMessage(b, &m); err != nil {
 			return nil, err
 		}
-		return AppendMessage(nil, version, &m), nil
+		return AppendMessage(nil, &m), nil
 	case KindStatus:
 		s, err := DecodeStatus(b)
 		if err != nil {
@@ -213,7 +200,7 @@ func decodeAny(k Kind, b []byte) (again []byte, err error) {
 func bodies(t testing.TB) map[Kind][]byte {
 	t.Helper()
 	all := map[Kind][]byte{
-		KindMessage: AppendMessage(nil, MaxVersion, &testMessage), kindOldMessage: AppendMessage(nil, 1, &testMessage), KindAppend: putAppend(&testProbe),
+		KindMessage: AppendMessage(nil, &testMessage), KindAppend: putAppend(&testProbe),
 		KindFlushed: putFlushed(&testFlushed), KindReject: putReject(&testReject), KindStatus: {1, 2, 0, 1, 0, 3},
 	}
 	for _, c := range bulkCases() {
@@ -264,8 +251,7 @@ func TestDecode_RefusesWhatNobodyEncodes(t *testing.T) {
 		return round(a)
 	}
 	set := func(b []byte, at int, v byte) []byte { b[at] = v; return b }
-	message := func() []byte { return AppendMessage(nil, MaxVersion, &testMessage) }
-	old := func() []byte { return AppendMessage(nil, 1, &testMessage) }
+	message := func() []byte { return AppendMessage(nil, &testMessage) }
 	bulk := func(f BulkFrame, payload string) []byte { return append(f.AppendBody(nil), payload...) }
 	for name, c := range map[string]struct {
 		kind Kind
@@ -284,11 +270,8 @@ func TestDecode_RefusesWhatNobodyEncodes(t *testing.T) {
 		"MESSAGE: stage":                     {KindMessage, set(message(), 1, 3)},
 		"MESSAGE: reason":                    {KindMessage, set(message(), 2, 9)},
 		"MESSAGE: standing":                  {KindMessage, set(message(), 3, 3)},
-		"MESSAGE: flags":                     {KindMessage, set(message(), 4, 8)},
-		"MESSAGE: a flag of version 2 in 1":  {kindOldMessage, set(old(), 4, 4)},
-		"MESSAGE: room in version 1":         {kindOldMessage, message()},
-		"MESSAGE: no room in version 2":      {KindMessage, old()},
-		"MESSAGE: reserved byte":             {KindMessage, set(message(), 5, 1)},
+		"MESSAGE: flags":                     {KindMessage, set(message(), 4, 16)},
+		"MESSAGE: a missing device":          {KindMessage, set(message(), 5, 1)},
 		"MESSAGE: more ends than there are":  {KindMessage, set(message(), 12, 255)},
 		"FETCH: nothing":                     {KindFetch, bulk(&Fetch{testTransfer, 5, replica.Point{Epoch: 1, Index: 5}}, "")},
 		"FETCHED: no payload":                {KindFetched, bulk(&Fetched{testTransfer, replica.Point{}, replica.Point{Epoch: 1, Index: 1}, 0}, "")},

@@ -8,38 +8,27 @@ import (
 )
 
 const (
-	messageBaseLen = 56
+	// messageFixedLen is the length of the fields before the ends. Those from spaceOffset on are read in turn.
+	messageFixedLen  = 84
+	spaceOffset      = 56
+	encodedLogEndLen = 32
+	commitIndexLen   = 8
 
 	flagGranted   = 1 << 0
 	flagConfirmed = 1 << 1
-	flagDiskFull  = 1 << 2 // from diskSpaceVersion on
-	flagNominated = 1 << 3 // from FeatureVersion on
+	flagDiskFull  = 1 << 2
+	flagNominated = 1 << 3
+	messageFlags  = flagGranted | flagConfirmed | flagDiskFull | flagNominated
 )
 
-// messageLayout returns the length of the fixed fields of a MESSAGE, and its valid flags, in a protocol version.
-func messageLayout(version uint8) (length int, flags byte) {
-	if version < diskSpaceVersion {
-		return messageBaseLen, flagGranted | flagConfirmed
-	}
-	if version < FeatureVersion {
-		return messageBaseLen + freeSpaceFieldLen, flagGranted | flagConfirmed | flagDiskFull
-	}
-	length = messageBaseLen + freeSpaceFieldLen + featureLevelFieldsLen
-	if version >= leaseVersion {
-		length += leaseFieldsLen
-	}
-	return length, flagGranted | flagConfirmed | flagDiskFull | flagNominated
-}
-
 // carriesUnfitness reports whether messages of kind k use the wire field logs for Message.Unfit instead of
-// Message.Logs. Releases up to 0.4.0 send 0 in that field of these kinds, and ignore it on receipt.
+// Message.Logs.
 func carriesUnfitness(k replica.Kind) bool {
 	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
 }
 
-// AppendMessage appends the body of a MESSAGE to b, omitting the fields that the protocol version lacks. It does not
-// keep m.
-func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
+// AppendMessage appends the body of a MESSAGE to b. It does not keep m.
+func AppendMessage(b []byte, m *replica.Message) []byte {
 	var flags byte
 	if m.Granted {
 		flags |= flagGranted
@@ -47,13 +36,13 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	if m.Confirmed {
 		flags |= flagConfirmed
 	}
-	if m.Space.Full && version >= diskSpaceVersion {
+	if m.Space.Full {
 		flags |= flagDiskFull
 	}
-	if m.Nominated && version >= FeatureVersion {
+	if m.Nominated {
 		flags |= flagNominated
 	}
-	devices := devicesToSend(version, m)
+	devices := m.Devices[:min(len(m.Devices), maxDevices)]
 	b = append(b, byte(m.Kind), byte(m.Stage), byte(m.Reason), byte(m.Standing), flags, byte(len(devices)))
 	if carriesUnfitness(m.Kind) {
 		b = binary.BigEndian.AppendUint16(b, uint16(m.Unfit))
@@ -67,17 +56,11 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(m.Instance))
 	b = binary.BigEndian.AppendUint64(b, m.Session)
 	b = binary.BigEndian.AppendUint64(b, uint64(m.Sent))
-	if version >= diskSpaceVersion {
-		b = binary.BigEndian.AppendUint64(b, m.Space.Room)
-	}
-	if version >= FeatureVersion {
-		b = binary.BigEndian.AppendUint16(b, m.Level)
-		b = binary.BigEndian.AppendUint16(b, m.MaxLevel)
-	}
-	if version >= leaseVersion {
-		b = binary.BigEndian.AppendUint64(b, uint64(m.Lease))
-		b = binary.BigEndian.AppendUint64(b, uint64(m.Heartbeat))
-	}
+	b = binary.BigEndian.AppendUint64(b, m.Space.Room)
+	b = binary.BigEndian.AppendUint16(b, m.Level)
+	b = binary.BigEndian.AppendUint16(b, m.MaxLevel)
+	b = binary.BigEndian.AppendUint64(b, uint64(m.Lease))
+	b = binary.BigEndian.AppendUint64(b, uint64(m.Heartbeat))
 	for _, e := range m.Ends {
 		b = appendPoint(b, e.Last)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Commit))
@@ -89,24 +72,14 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	return appendDevices(b, devices)
 }
 
-const (
-	freeSpaceFieldLen     = 8
-	featureLevelFieldsLen = 4
-	leaseFieldsLen        = 16
-	encodedLogEndLen      = 32
-	commitIndexLen        = 8
-)
-
-// DecodeMessage decodes the body of a MESSAGE frame in the given protocol version. The result in m shares no memory
-// with b.
-func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
-	length, flags := messageLayout(version)
-	if len(b) < length {
+// DecodeMessage decodes the body of a MESSAGE frame. The result in m shares no memory with b.
+func DecodeMessage(b []byte, m *replica.Message) error {
+	if len(b) < messageFixedLen {
 		return malformedError(KindMessage, "it is too short")
 	}
 	ends, commits := int(binary.BigEndian.Uint16(b[12:])), int(binary.BigEndian.Uint16(b[14:]))
 	devices := int(b[5])
-	if want := length + ends*encodedLogEndLen + commits*commitIndexLen; len(b) < want || (len(b) > want && devices == 0) {
+	if want := messageFixedLen + ends*encodedLogEndLen + commits*commitIndexLen; len(b) < want || (len(b) > want && devices == 0) {
 		return wrongLengthError(KindMessage, len(b), want)
 	}
 	*m = replica.Message{
@@ -122,22 +95,16 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		return malformedError(KindMessage, m.Kind.String()+" is unknown")
 	case m.Stage > replica.Formed || m.Reason > replica.NoVote || m.Standing > replica.Learner:
 		return malformedError(KindMessage, "its fields are out of range")
-	case b[4]&^flags != 0 || (devices != 0 && version < deviceSpaceVersion):
+	case b[4]&^messageFlags != 0:
 		return malformedError(KindMessage, "reserved bytes are not zero")
 	}
 	if carriesUnfitness(m.Kind) {
 		m.Unfit, m.Logs = replica.Unfitness(m.Logs), 0
 	}
-	r := newBodyReader(b[messageBaseLen:])
-	if version >= diskSpaceVersion {
-		m.Space = replica.Space{Full: b[4]&flagDiskFull != 0, Room: r.U64()}
-	}
-	if version >= FeatureVersion {
-		m.Level, m.MaxLevel = r.U16(), r.U16()
-	}
-	if version >= leaseVersion {
-		m.Lease, m.Heartbeat = time.Duration(r.U64()), time.Duration(r.U64())
-	}
+	r := newBodyReader(b[spaceOffset:])
+	m.Space = replica.Space{Full: b[4]&flagDiskFull != 0, Room: r.U64()}
+	m.Level, m.MaxLevel = r.U16(), r.U16()
+	m.Lease, m.Heartbeat = time.Duration(r.U64()), time.Duration(r.U64())
 	if ends > 0 {
 		m.Ends = make([]replica.End, ends)
 	}

@@ -70,14 +70,7 @@ func newNetwork(w *world) *network {
 
 func (n *network) conn(from, to replica.NodeID, i connIndex) *conn { return &n.conns[from-1][to-1][i] }
 
-// logLink returns which logs share a connection with log.
-func (n *network) logLink(a, b replica.NodeID, log int) peerwire.LogLink {
-	return peerwire.LogLinkFor(peerwire.NewestVersion(), log)
-}
-
-func (n *network) logConn(a, b replica.NodeID, log int) connIndex {
-	return firstLogConn + connIndex(n.logLink(a, b, log).Index)
-}
+func logConn(log int) connIndex { return firstLogConn + connIndex(peerwire.LogLinkFor(log)) }
 
 func (n *network) host(id replica.NodeID) *host { return n.w.hosts[id-1] }
 
@@ -127,7 +120,7 @@ func (n *network) connectAll() {
 			}
 			n.connect(a, b, controlConn)
 			for log := range max(n.w.logs, 1) {
-				n.connect(a, b, n.logConn(a.id, b.id, log))
+				n.connect(a, b, logConn(log))
 			}
 			n.connect(a, b, bulkConn)
 		}
@@ -146,7 +139,7 @@ func (n *network) connect(a, b *host, i connIndex) {
 		if i < firstLogConn {
 			d[0].node.Connected(d[1].id, i.lane())
 		} else {
-			d[0].node.LogLinkConnected(d[1].id, n.logLink(a.id, b.id, int(i-firstLogConn)))
+			d[0].node.LogLinkConnected(d[1].id, peerwire.LogLink(i-firstLogConn))
 		}
 		d[0].wake()
 	}
@@ -269,20 +262,20 @@ func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
 }
 
 func (l link) sendForLog(to replica.NodeID, log uint16, do func(h *host)) bool {
-	return l.n.send(l.h.id, to, l.n.logConn(l.h.id, to, int(log)), do)
+	return l.n.send(l.h.id, to, logConn(int(log)), do)
 }
 
 // isFull reports whether a log's send queue refuses rounds. If so, it notifies the node once the queue is half empty.
 func (l link) isFull(to replica.NodeID, log int) bool {
 	n, w := l.n, l.n.w
-	c := n.conn(l.h.id, to, n.logConn(l.h.id, to, log))
+	c := n.conn(l.h.id, to, logConn(log))
 	if !c.up || c.frameTime == 0 || c.last-w.now < maxQueuedFrames*c.frameTime {
 		return false
 	}
 	if c.writableAt <= w.now {
 		w.count(shardLinkFull)
 		c.writableAt = w.now + (c.last-w.now)/2
-		n.arrive(c, l.h.id, c.writableAt-w.now, func(h *host) { h.node.LogLinkWritable(to, n.logLink(h.id, to, log)) })
+		n.arrive(c, l.h.id, c.writableAt-w.now, func(h *host) { h.node.LogLinkWritable(to, peerwire.LogLinkFor(log)) })
 	}
 	return true
 }

@@ -26,7 +26,7 @@ type shardLink struct {
 }
 
 func (n *network) shardLink(from, to *host, log int) shardLink {
-	return shardLink{n, from.id, to.id, n.logConn(from.id, to.id, log)}
+	return shardLink{n, from.id, to.id, logConn(log)}
 }
 
 // disturbShardLinks hits one shard's connections from a node to one or both of its peers, and repeats until the faults

@@ -10,7 +10,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
-	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -49,7 +48,6 @@ func startKafka(b *broker, secure *config.TLS) (listener, error) {
 	if b.node != nil {
 		o.Nodes, o.Cluster = kafkaNodes(c), kafkaCluster{b.node.transport}
 		o.DataDir, o.CutOff = c.DataDir, b.node.isCutOff
-		o.PeerIgnoresDelays = func() bool { return b.node.transport.HasPeerBefore(peerwire.KafkaDelayVersion) }
 	}
 	b.useRack(&o)
 	if o.Addr == config.Auto {

@@ -13,10 +13,10 @@ import (
 // credentials or certificates of its own.
 type kafkaCluster struct{ transport *peer.Transport }
 
-// Peers implements kafka.Cluster. A node of the first release reports no health, and counts as current if connected.
+// Peers implements kafka.Cluster.
 func (k kafkaCluster) Peers() (peers []kafka.Peer) {
 	for _, n := range k.transport.Neighbors() {
-		current := n.Legacy || (n.Status != nil && n.Status.Healthy)
+		current := n.Status != nil && n.Status.Healthy
 		peers = append(peers, kafka.Peer{ID: int(n.ID) - 1, Connected: n.Connected, Current: current})
 	}
 	return peers
@@ -25,10 +25,7 @@ func (k kafkaCluster) Peers() (peers []kafka.Peer) {
 // Forward implements kafka.Cluster.
 func (k kafkaCluster) Forward(ctx context.Context, node int, request []byte) ([]byte, error) {
 	response, err := k.transport.Call(ctx, config.ReplicaID(node), request)
-	switch {
-	case errors.Is(err, peer.ErrNoCalls):
-		err = kafka.ErrCannotForward
-	case errors.Is(err, peer.ErrDeclined):
+	if errors.Is(err, peer.ErrDeclined) {
 		err = kafka.ErrDeclined
 	}
 	return response, err

@@ -22,8 +22,7 @@ import (
 )
 
 var (
-	_ port.ScatterSender  = (*peer.Transport)(nil)
-	_ peer.LogLinkHandler = (*inbound)(nil)
+	_ port.ScatterSender = (*peer.Transport)(nil)
 )
 
 // maxBulkQueueBytes is enough to keep a catch-up at its full rate.
@@ -130,12 +129,12 @@ func (in *inbound) Disconnected(from replica.NodeID, lane peerwire.Lane, _ error
 // Writable implements peer.Handler.
 func (in *inbound) Writable(to replica.NodeID, lane peerwire.Lane) { in.node.Load().Writable(to, lane) }
 
-// LogLinkConnected implements peer.LogLinkHandler.
+// LogLinkConnected implements peer.Handler.
 func (in *inbound) LogLinkConnected(from replica.NodeID, link peerwire.LogLink) {
 	in.node.Load().LogLinkConnected(from, link)
 }
 
-// LogLinkWritable implements peer.LogLinkHandler.
+// LogLinkWritable implements peer.Handler.
 func (in *inbound) LogLinkWritable(to replica.NodeID, link peerwire.LogLink) {
 	in.node.Load().LogLinkWritable(to, link)
 }

@@ -30,6 +30,9 @@ func (n *node) roleReport(e *engine.Engine) health.Report {
 	if r.Healthy {
 		r.Add(mesh.BrokenLinks())
 	}
+	if len(r.MissingPeers) == 0 { // which would say the same
+		r.Add(mesh.TooOldPeers())
+	}
 	r.Add(mesh.BrokenShardLinks(n.transport.LogStats()))
 	return r
 }

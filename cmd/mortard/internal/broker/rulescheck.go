@@ -64,7 +64,7 @@ func (r rulesDigest) check(t *peer.Transport, log *slog.Logger) *peerCheck {
 			for _, request := range []string{rulesRequest, groupsRequest} {
 				theirs, err := t.Call(ctx, id, []byte(request))
 				switch {
-				case errors.Is(err, peer.ErrNoCalls), errors.Is(err, peer.ErrDeclined):
+				case errors.Is(err, peer.ErrDeclined):
 					return "", nil
 				case err != nil:
 					return "", err

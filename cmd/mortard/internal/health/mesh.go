@@ -85,6 +85,16 @@ func (m *Mesh) BrokenLinks() (list []string) {
 	return list
 }
 
+// TooOldPeers says what to do about each peer that was refused for its release.
+func (m *Mesh) TooOldPeers() (list []string) {
+	for _, p := range m.peers {
+		if p.TooOld {
+			list = append(list, peer.TooOldMessage(config.NodeName(p.ID)))
+		}
+	}
+	return list
+}
+
 // BrokenShardLinks names the shards that have lost their connection to a peer that is otherwise connected.
 func (m *Mesh) BrokenShardLinks(logs []peer.LogStats) (list []string) {
 	for _, p := range m.peers {
@@ -102,8 +112,7 @@ func (m *Mesh) BrokenShardLinks(logs []peer.LogStats) (list []string) {
 	return list
 }
 
-// ClusterReady reports whether all links are up and all peers healthy, with the remarks that BrokenLinks does not make. Peers of an older version cannot
-// report; they are named but do not block, or the upgrade that replaces them could never proceed.
+// ClusterReady reports whether all links are up and all peers healthy, with the remarks that BrokenLinks does not make.
 func (m *Mesh) ClusterReady() (ok bool, remarks []string) {
 	ok = !slices.ContainsFunc(m.links, func(l meshLink) bool { return l.state == linkDown })
 	for _, p := range m.peers {
@@ -111,8 +120,6 @@ func (m *Mesh) ClusterReady() (ok bool, remarks []string) {
 		switch {
 		case !p.Connected:
 			remark = "is not connected"
-		case p.Legacy:
-			remark = "runs an older version: check its /healthz and mortarmq_peer_connected"
 		case p.Status == nil:
 			ok, remark = false, "has not reported its status yet"
 		case !p.Status.Healthy:

@@ -21,7 +21,6 @@ func TestMesh_TellsACutLinkFromAStoppedNode(t *testing.T) {
 		never  = peer.Neighbor{}
 		lost   = peer.Neighbor{Seen: true}
 		silent = peer.Neighbor{Connected: true, Seen: true}
-		older  = peer.Neighbor{Connected: true, Seen: true, Legacy: true}
 	)
 	for _, c := range []struct {
 		name            string
@@ -37,10 +36,6 @@ func TestMesh_TellsACutLinkFromAStoppedNode(t *testing.T) {
 		{"restarted while a node is stopped", reports(true, 0), never, false, true, ""},
 		{"a node is catching up", reports(true, 0, 2), reports(false, 0, 1), false, true, ""},
 		{"no report yet", reports(true, 0, 2), silent, false, true, ""},
-		{"first node upgraded", older, older, true, true, ""},
-		{"first node upgraded, link missing", older, never, false, false, "nodes 0 and 2"},
-		{"second node restarts to upgrade", older, lost, false, true, "nodes 0 and 2"},
-		{"cut from an older node", older, reports(true, 0), false, true, "nodes 1 and 2"},
 	} {
 		c.node1.ID, c.node2.ID = config.ReplicaID(1), config.ReplicaID(2)
 		m := NewMesh(config.ReplicaID(0), []peer.Neighbor{c.node1, c.node2})

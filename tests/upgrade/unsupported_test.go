@@ -1,0 +1,86 @@
+package upgrade
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+)
+
+// lastUnsupported is the newest release whose nodes and brokers are refused.
+var lastUnsupported = releases[slices.Index(releases, supported[0])-1]
+
+// The lower id dials, so node 1 is dialed by one old node and dials the other.
+func TestUnsupportedPeers_AreRefusedWithAdviceThatWorks(t *testing.T) {
+	const upgraded, advice = 1, "upgrade every node to 0.9.0 first, or stop all nodes"
+	forReleases(t, []*version{lastUnsupported}, func(t *testing.T, release *version) {
+		supported[0].needPrograms(t)
+		d := release.deploy(t, threeNodes, release)
+		d.cli(release, "topics create orders --partitions 1").output(t)
+		d.cli(release, "pub orders before").output(t)
+		d.Stop(upgraded)
+		d.launch(upgraded, current)
+		for _, old := range []int{0, 2} {
+			d.awaitRefusal(upgraded, old, advice)
+			await.True(t, "the old node logs the advice", func() bool { return strings.Contains(d.wholeLog(old), advice) })
+		}
+		d.cli(release, "pub orders meanwhile").output(t)
+
+		d.restart(upgraded, release)
+		d.rollTo(supported[0])
+		d.restart(upgraded, current)
+		// A healthy node reports a peer that is too old as well.
+		d.Stop(0)
+		d.launch(0, release)
+		d.awaitRefusal(upgraded, 0, advice)
+		d.restart(0, current)
+		d.restart(2, current)
+		d.tools = current
+		shell{}.want(d, "sub orders --exit-empty", "before\nmeanwhile\n")
+	})
+}
+
+// awaitRefusal waits until a node's log and health report say that a peer is too old.
+func (d *deployment) awaitRefusal(node, old int, advice string) {
+	d.t.Helper()
+	refusal := fmt.Sprintf("node %d runs a release older than 0.9.0 and is refused: %s", old, advice)
+	d.Await(node, "refusing its peer", func(_ bool, state string) bool { return strings.Contains(state, refusal) })
+	event := fmt.Sprint("event=peer.too_old peer=", old)
+	await.True(d.t, "the node logs "+event, func() bool { return strings.Contains(d.Node(node).Log(), event) })
+}
+
+// rollTo restarts one node after the other as version v.
+func (d *deployment) rollTo(v *version) {
+	d.t.Helper()
+	for _, i := range d.leaderLast() {
+		d.restart(i, v)
+	}
+}
+
+// An operator who has never finalized comes to a supported release with the level of the first.
+func TestRollingUpgrade_FromTheFirstFeatureLevelLosesNothingUnderLoad(t *testing.T) {
+	forReleases(t, releases[:1], func(t *testing.T, release *version) {
+		supported[0].needPrograms(t)
+		d := release.deploy(t, threeNodes, release)
+		ds := writeDataset(d, "before")
+		d.stopAll()
+		d.startAll(supported[0])
+		d.awaitLevel(release.level)
+		l := startLoad(d, supported[0])
+		for _, i := range d.leaderLast() {
+			d.restart(i, current)
+			l.awaitProgress()
+		}
+		d.awaitLevel(supported[0].level)
+
+		// The migration leaves the rollback to a supported release possible.
+		d.rollTo(supported[0])
+		l.awaitProgress()
+		l.finish()
+		d.tools = supported[0]
+		ds.verify()
+		d.wantNoRejectedFrames()
+	})
+}
