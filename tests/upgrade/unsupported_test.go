@@ -1,11 +1,14 @@
 package upgrade
 
 import (
+	"errors"
 	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
@@ -82,5 +85,33 @@ func TestRollingUpgrade_FromTheFirstFeatureLevelLosesNothingUnderLoad(t *testing
 		d.tools = supported[0]
 		ds.verify()
 		d.wantNoRejectedFrames()
+	})
+}
+
+// A standalone broker of 0.7.0 or 0.8.0 speaks the client protocol of 0.9.0, so no client can tell that it is older.
+func TestUnsupportedBrokers_AreRefusedWithAdvice(t *testing.T) {
+	const advice = "older than 0.9.0: upgrade the brokers first"
+	forReleases(t, []*version{releases[0], lastUnsupported}, func(t *testing.T, release *version) {
+		top := standalone
+		if release == lastUnsupported {
+			top = threeNodes
+		}
+		d := release.deploy(t, top, release)
+		_, err := client.Dial(bounded(t), d.Addrs(), client.WithLogger(nil))
+		if !errors.Is(err, client.ErrBrokerTooOld) || !strings.Contains(err.Error(), advice) {
+			t.Errorf("the Go client: got %v, want ErrBrokerTooOld with the advice", err)
+		}
+		if r := d.cli(current, "topics create orders"); r.code != 4 || !strings.Contains(r.stderr, advice) {
+			t.Errorf("the command line: got %+v, want exit code 4 and the advice", r)
+		}
+		node, err := exec.LookPath("node")
+		if err != nil {
+			t.Skip("Node.js is not installed, so the JavaScript client is not checked")
+		}
+		r := execute(t, nil, "", node, "--experimental-websocket", "testdata/publish.mjs", current.jsClient(t),
+			"ws://"+d.Nodes[d.leader()].WebSocketAddr, "orders")
+		if r.code == 0 || !strings.Contains(r.stderr, advice) {
+			t.Errorf("the JavaScript client: got %+v, want a failure with the advice", r)
+		}
 	})
 }
