@@ -71,8 +71,6 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 					response, err = c.s.externalPort.rewriteAddresses(h, response)
 				}
 				return response, true, err
-			} else if errors.Is(err, ErrCannotForward) {
-				break
 			} else if kind == forwardedChange && !errors.Is(err, ErrDeclined) {
 				return nil, false, errOutcomeUnknown
 			}

@@ -128,8 +128,6 @@ func TestFollower_RepeatsOnlyWhatIsSafeToRepeat(t *testing.T) {
 	}{
 		{ErrDeclined, createRequest("t", 1), 0},
 		{io.EOF, metadataRequest("t"), 0},
-		{ErrCannotForward, metadataRequest("t"), api.ErrLeaderNotAvailable},
-		{ErrCannotForward, createRequest("u", 1), api.ErrNotController},
 	} {
 		f.cluster.failures <- step.failure
 		if got := slices.Max(c.codes(step.req)); got != step.want {

@@ -17,15 +17,12 @@ type Cluster interface {
 	// Peers returns the state of every node but this one.
 	Peers() []Peer
 	// Forward sends a request to another node, whose Server.ServeForwarded serves it at most once. After an error other
-	// than ErrCannotForward and ErrDeclined, the request may have been served.
+	// than ErrDeclined, the request may have been served.
 	Forward(ctx context.Context, node int, request []byte) (response []byte, err error)
 }
 
-// Errors of Cluster.Forward after which the request has had no effect.
-var (
-	ErrCannotForward = errors.New("the node runs a version that serves no forwarded requests")
-	ErrDeclined      = errors.New("the node cannot serve the request at the moment")
-)
+// ErrDeclined is the error of Cluster.Forward after which the request has had no effect.
+var ErrDeclined = errors.New("the node cannot serve the request at the moment")
 
 // Peer is what this node knows of another one.
 type Peer struct {

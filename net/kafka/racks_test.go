@@ -27,7 +27,7 @@ func (r *rackCluster) Peers() []Peer { return r.peers }
 
 func (r *rackCluster) Forward(context.Context, int, []byte) ([]byte, error) {
 	r.sent.Add(1)
-	return nil, ErrCannotForward
+	return nil, ErrDeclined
 }
 
 // startInRack starts node 0 of three as the leader, with the topic "t", which has two messages in partition 0.

@@ -40,7 +40,7 @@ func (n *closedNode) Peers() []Peer { return []Peer{{0, true, true}, {2, true, t
 
 func (n *closedNode) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
 	if n.cutOff.Load() {
-		return nil, ErrCannotForward
+		return nil, ErrDeclined
 	}
 	if !bytes.HasPrefix(request, []byte(rackReportPrefix)) {
 		if response, served := n.leader.kafka.ServeForwarded(ctx, request); served {

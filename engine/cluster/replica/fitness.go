@@ -27,8 +27,7 @@ const (
 	LostPort
 )
 
-// otherSuccessor is no reason, but marks the RESIGN for the follower that is not the chosen successor. It is a bit of
-// Unfitness because any such bit makes releases 0.5.0 to 0.7.0 let the successor campaign first.
+// otherSuccessor is no reason, but marks the RESIGN for the follower that is not the chosen successor.
 const otherSuccessor Unfitness = 1 << 15
 
 // String lists the reasons for operators.

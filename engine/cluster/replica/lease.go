@@ -14,8 +14,6 @@ import (
 //  3. A node with an empty disk cannot know that promise. It does not vote before a leader has promoted it, and that
 //     leader first forgets the node's earlier renewals. Any other leader has stepped down by then, because the
 //     promotion needs the third node.
-//  4. A leader of an older release states nothing, and relies on its own lease. That should equal this node's, but a
-//     follower waits for at least the default and its own previous lease.
 
 // HeartbeatFor returns the default Config.Heartbeat for a lease.
 func HeartbeatFor(lease time.Duration) time.Duration {
@@ -31,20 +29,19 @@ const (
 // inheritedLease is the promise that an earlier process of this node may have made just before it ended.
 type inheritedLease struct {
 	startedAt time.Duration // when this process started
-	longest   time.Duration // the longest lease that the earlier process may have had
 	end       time.Duration
 }
 
 func newInheritedLease(cfg *Config, now time.Duration) inheritedLease {
-	// The host records no lease up to the default, and an older release records none at all.
+	// The host records no lease up to the default, and releases before 0.9.0 recorded none at all.
 	longest := max(cfg.PreviousLease, DefaultLease, cfg.Lease)
 	switch {
 	case len(cfg.Nodes) == 1, mutant.Is("restart-shortens-lease"):
 		longest = cfg.Lease
 	case mutant.Is("restart-forgets-lease"):
-		return inheritedLease{startedAt: now, longest: longest, end: now}
+		return inheritedLease{startedAt: now, end: now}
 	}
-	return inheritedLease{startedAt: now, longest: longest, end: now + longest}
+	return inheritedLease{startedAt: now, end: now + longest}
 }
 
 // release ends the promise, because no leader can rely on it any more.
@@ -55,20 +52,14 @@ func (l *inheritedLease) release(now time.Duration) { l.end = min(l.end, now) }
 func (n *Node) InheritedLeaseEnded(now time.Duration) bool { return now >= n.inheritedLease.end }
 
 // renew returns until when a follower promises the sender of a heartbeat to vote for no other node. The parameter own
-// is the follower's lease, and stated is the sender's, or 0 if it runs an older release.
+// is the follower's lease, and stated is the sender's.
 func (l *inheritedLease) renew(now, own, stated time.Duration) time.Duration {
-	lease := own
-	switch {
-	case stated != 0:
-		// The sender's election has ended every earlier lease, and it never relies on a renewal for longer than stated.
-		l.end = min(l.end, l.startedAt+stated)
-	case !mutant.Is("older-leader-lease-assumed"):
-		lease = l.longest
-	}
+	// The sender's election has ended every earlier lease, and it never relies on a renewal for longer than stated.
+	l.end = min(l.end, l.startedAt+stated)
 	if mutant.Is("heartbeat-ends-inherited-lease") {
 		l.release(now)
 	}
-	return max(now+lease, l.end)
+	return max(now+own, l.end)
 }
 
 // leaseRenewal is what a leader knows of the promise that one follower has made. The zero value is no promise.
@@ -80,13 +71,13 @@ type leaseRenewal struct {
 }
 
 // record counts a follower's response to the heartbeat that was sent at sentAt. The parameter own is the leader's
-// lease, and stated is the follower's, or 0 if it runs an older release.
+// lease, and stated is the follower's.
 func (r *leaseRenewal) record(sentAt, own, stated time.Duration) {
 	if sentAt < r.voidBefore {
 		return
 	}
 	lease := own
-	if stated != 0 && !mutant.Is("leader-counts-own-lease") {
+	if !mutant.Is("leader-counts-own-lease") {
 		lease = min(own, stated)
 	}
 	// The margin allows for clocks whose rates differ by 10%.
@@ -111,7 +102,7 @@ func (n *Node) LeaseEnd() time.Duration {
 	// The leader and any one follower are a majority.
 	var longest leaseRenewal
 	if len(n.peers) == 0 {
-		longest.record(n.now, n.cfg.Lease, 0)
+		longest.record(n.now, n.cfg.Lease, n.cfg.Lease)
 	}
 	for i := range n.peers {
 		longest.end = max(longest.end, n.peers[i].renewal.end)
@@ -119,12 +110,9 @@ func (n *Node) LeaseEnd() time.Duration {
 	return longest.end
 }
 
-// recordHeartbeat notes how often a peer expects heartbeats, which is 0 for an older release.
+// recordHeartbeat notes how often a peer expects heartbeats.
 func (p *peerState) recordHeartbeat(stated time.Duration) {
-	p.heartbeat = 0
-	if stated != 0 {
-		p.heartbeat = max(stated, minStatedHeartbeat)
-	}
+	p.heartbeat = max(stated, minStatedHeartbeat)
 }
 
 // heartbeatInterval returns the time between two heartbeats of a leader. It is the shortest interval of any node, since
@@ -132,7 +120,7 @@ func (p *peerState) recordHeartbeat(stated time.Duration) {
 func (c *Config) heartbeatInterval(peers []peerState) time.Duration {
 	interval := c.Heartbeat
 	for i := range peers {
-		if stated := peers[i].heartbeat; stated != 0 {
+		if stated := peers[i].heartbeat; stated != 0 { // 0 until the peer is heard from
 			interval = min(interval, stated)
 		}
 	}

@@ -45,8 +45,6 @@ func TestLease_AFollowerKeepsItsPromisesAcrossARestart(t *testing.T) {
 		"the leader's own lease is shorter":        {short, long, 2 * time.Second, time.Second, 2 * time.Second},
 		"later it waits for its own lease":         {short, long, long, 2 * long, 2*long + short},
 		"also if that is the longer one":           {long, none, short, long, 2 * long},
-		"an older leader may have the default":     {short, none, none, long, long + DefaultLease},
-		"or this node's previous lease":            {short, long, none, long, 2 * long},
 	} {
 		s := leaseRig(t, c.own, c.previous)
 		if c.heartbeatAt != noHeartbeat {
@@ -61,7 +59,7 @@ func TestLease_AFollowerKeepsItsPromisesAcrossARestart(t *testing.T) {
 
 func TestLease_ALeaderCountsTheShorterOfTwoLeases(t *testing.T) {
 	for stated, want := range map[time.Duration]time.Duration{
-		0: 900 * time.Millisecond, 200 * time.Millisecond: 180 * time.Millisecond, time.Hour: 900 * time.Millisecond,
+		200 * time.Millisecond: 180 * time.Millisecond, time.Hour: 900 * time.Millisecond,
 		-time.Second: 0,
 	} {
 		s := newNodeRig(t, formed(4))

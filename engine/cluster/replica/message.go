@@ -127,8 +127,7 @@ type Message struct {
 	Reason    Reason
 	Granted   bool
 	Confirmed bool
-	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor. Nodes of older
-	// versions never receive it.
+	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor.
 	Nominated bool
 	// Unfit says why the sender should not lead. It is used in KindInstallAck, KindHeartbeatAck and KindResign.
 	Unfit    Unfitness
@@ -145,6 +144,6 @@ type Message struct {
 	// Level is the feature level that the sender has persisted, and MaxLevel the highest that it supports. 0 stands for
 	// the base level.
 	Level, MaxLevel uint16
-	// Lease and Heartbeat are from the sender's Config. They are 0 if it runs an older release.
+	// Lease and Heartbeat are from the sender's Config.
 	Lease, Heartbeat time.Duration
 }

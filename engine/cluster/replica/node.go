@@ -453,7 +453,7 @@ func (n *Node) isWellFormedMessage(m *Message) bool {
 	if m.Epoch > n.persistentState.Promised && m.Epoch-n.persistentState.Promised > maxEpochJump {
 		return false
 	}
-	if m.Lease < 0 || m.Heartbeat < 0 {
+	if m.Lease <= 0 || m.Heartbeat <= 0 {
 		return false
 	}
 	switch m.Kind {

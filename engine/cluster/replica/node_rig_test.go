@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -83,7 +84,9 @@ func (s *nodeRig) release() {
 	}
 }
 
+// recv delivers a message. Unless it states others, its sender has this node's lease and heartbeat interval.
 func (s *nodeRig) recv(from NodeID, m Message) {
+	m.Lease, m.Heartbeat = cmp.Or(m.Lease, s.n.cfg.Lease), cmp.Or(m.Heartbeat, s.n.cfg.Heartbeat)
 	s.n.Receive(s.now, from, m)
 	s.drain()
 }

@@ -101,7 +101,7 @@ func (n *Node) releaseFollowers(successor NodeID, resign Message) {
 		}
 	}
 	n.send(successor, resign)
-	n.grantCandidateTime(successor) // a third node older than 0.5.0 does not wait
+	n.grantCandidateTime(successor) // the successor campaigns first
 	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.grace())
 }
 

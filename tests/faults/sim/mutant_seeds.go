@@ -88,7 +88,6 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"heartbeat-ends-inherited-lease": {3, leaseRuns},
 	"lease-record-dropped-early":     {3, leaseRuns},
 	"empty-disk-keeps-lease":         {3, leaseRuns},
-	"older-leader-lease-assumed":     {25, leaseRuns},
 	"lagging-follower-keeps-leader":  {13, outageRuns},
 	"absent-follower-keeps-leader":   {22, outageRuns},
 	"leader-without-lease-stays":     {112, outageRuns},

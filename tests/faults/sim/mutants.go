@@ -44,7 +44,6 @@ var Mutants = []Mutant{
 	{"heartbeat-ends-inherited-lease", "a heartbeat replaces the promise of an earlier process", twoWritable},
 	{"lease-record-dropped-early", "the record of a longer lease is removed while its promise holds", twoWritable},
 	{"empty-disk-keeps-lease", "a leader relies on the promise of a node that has lost its disk", twoWritable},
-	{"older-leader-lease-assumed", "a follower assumes that a leader of an older release has its lease", twoWritable},
 	{"lagging-follower-keeps-leader", "a leader that cannot commit stays if a follower has never caught up",
 		leaderStays},
 	{"absent-follower-keeps-leader", "a leader that cannot commit stays if it is cut off from a follower", leaderStays},
