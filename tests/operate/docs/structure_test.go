@@ -85,7 +85,7 @@ func TestManual_PagesAreShort(t *testing.T) {
 		case name == "CHANGELOG.md" || name == "SECURITY.md":
 			continue
 		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
-			limit = 3200
+			limit = 3000
 		default:
 			userPages, userWords = userPages+1, userWords+words
 		}
