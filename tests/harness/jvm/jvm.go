@@ -35,7 +35,7 @@ func Jars(pom string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.Command(script, filepath.Join(filepath.Dir(filepath.Dir(script)), pom))
+	cmd := exec.Command(script, filepath.Join(filepath.Dir(script), "..", "..", pom))
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
