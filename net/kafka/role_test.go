@@ -32,11 +32,16 @@ type closedNode struct {
 	view   atomic.Pointer[engine.View]
 	// cutOff keeps its forwarded requests from the leader.
 	cutOff atomic.Bool
+	// alone makes it report its peers as disconnected, so that it waits for no leader.
+	alone atomic.Bool
 }
 
 func (n *closedNode) View() engine.View { return *n.view.Load() }
 
-func (n *closedNode) Peers() []Peer { return []Peer{{0, true, true}, {2, true, true}} }
+func (n *closedNode) Peers() []Peer {
+	up := !n.alone.Load()
+	return []Peer{{0, up, up}, {2, up, up}}
+}
 
 func (n *closedNode) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
 	if n.cutOff.Load() {
@@ -168,6 +173,7 @@ func TestRole_AFollowerThatMissedTheJoinListsNoPartitions(t *testing.T) {
 	startCutOff := func(data *coord.Registry) *closedNode {
 		n := startClosedNode(t, leader, "", dir)
 		n.cutOff.Store(true)
+		n.alone.Store(true)
 		n.view.Store(&engine.View{Registry: data})
 		peers.follower.Store(n.kafka)
 		return n

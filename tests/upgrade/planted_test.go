@@ -53,8 +53,10 @@ var plantings = []struct {
 			"&m.Rack, &m.ClientID, &m.Host, &m.User, &m.InstanceID,", `member first #0.RackID: is "string static"`},
 		{"cmd/mortard/internal/broker", "append([]byte(rulesRequest), digest[:]...)", "digest[:]", `for different rules`},
 	}},
-	{"wire", "TestVersion1", []plant{
-		{"net/native", "version == protocol.WireVersion ||", "false ||", `connect to .*(?i:version)`},
+	{"wire", "TestVersion1|TestUnsupportedBrokers", []plant{
+		{"net/native", "version == protocol.WireVersion ||", "false ||", `connect to .*UNSUPPORTED_VERSION`},
+		{"client/internal/link", "if !info.Features.Has(needed) {", "if false && !info.Features.Has(needed) {",
+			`the Go client: got <nil>`},
 	}},
 }
 

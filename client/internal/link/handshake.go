@@ -123,9 +123,10 @@ func decodeBrokerInfo(result []byte) (info protocol.ConnectResult, err error) {
 // isVersion1Refusal reports whether err comes from a broker that has only protocol version 1. An admin port, and a port
 // that wants TLS, refuse with the same code, but explain why.
 func isVersion1Refusal(err error) bool {
+	const firstReleaseText = "this broker speaks protocol version 1 only: use a matching client"
 	refusal, ok := errors.AsType[*protocol.Error](err)
 	return ok && refusal.Code == protocol.CodeUnsupportedVersion &&
-		(refusal.Message == "" || refusal.Message == refusal.Code.Text())
+		(refusal.Message == "" || refusal.Message == firstReleaseText || refusal.Message == refusal.Code.Text())
 }
 
 // introductionFrames returns the frames that follow CONNECT, which announce the client's name and its support for added
