@@ -201,8 +201,8 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go vet -tags=$(HOOK_TAGS) $(call packages-tagged,mutants|clockshift)
 	go vet -tags=$(TAGS),modeldisk $(call packages-tagged,modeldisk)
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet $(call packages-tagged,uring)
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... ./tests/upgrade/testdata/load \
-		./internal/testkit/clientapp/testdata/app
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=$(TAGS),interop ./... \
+		$(addprefix ./tests/upgrade/testdata/,load consumer worker) ./internal/testkit/clientapp/testdata/app
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
