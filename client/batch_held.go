@@ -1,20 +1,8 @@
 package client
 
-import (
-	"context"
-	"slices"
+import "slices"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
-)
-
-func init() {
-	clienthook.RunHeldBatches = func(ctx context.Context, k, handler any, hold func(clienthook.HeldBatch)) error {
-		return k.(*Consumer).runBatch(ctx, handler.(BatchHandler), hold)
-	}
-}
-
-// heldBatch is a batch whose handler has succeeded, and which the application acknowledges later. It implements
-// clienthook.HeldBatch.
+// heldBatch is a batch whose handler has succeeded, and which the application acknowledges later.
 type heldBatch struct {
 	acks       batchAcks
 	rest       []*Message // not acknowledged yet; each is one message, or stands for a stored batch
@@ -29,8 +17,8 @@ func newHeldBatch(acks batchAcks, claimed []*Message) *heldBatch {
 	return &heldBatch{acks: acks, rest: rest}
 }
 
-// AckFirst implements clienthook.HeldBatch.
-func (h *heldBatch) AckFirst(n int) {
+// ackFirst acknowledges those of the batch's first n messages that are not acknowledged yet.
+func (h *heldBatch) ackFirst(n int) {
 	if n <= h.ackedCount {
 		return
 	}

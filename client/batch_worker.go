@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -33,7 +32,7 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 }
 
 // runBatch is RunBatch. Unless hold is nil, it gets the batches that would be acknowledged whole.
-func (k *Consumer) runBatch(ctx context.Context, h BatchHandler, hold func(clienthook.HeldBatch)) error {
+func (k *Consumer) runBatch(ctx context.Context, h BatchHandler, hold func(ackFirst func(n int))) error {
 	if h == nil {
 		return errors.New("client: RunBatch needs a handler")
 	}
@@ -55,7 +54,7 @@ func (k *Consumer) runBatch(ctx context.Context, h BatchHandler, hold func(clien
 type batchWorker struct {
 	runCtx, handlerCtx context.Context // RunBatch's context, and the parent of the handlers' contexts
 	handler            BatchHandler
-	hold               func(clienthook.HeldBatch) // may be nil
+	hold               func(ackFirst func(n int)) // may be nil
 	retrySizer         *retrySizer
 
 	// The current batch. The slices are reused.
@@ -147,7 +146,7 @@ func (w *batchWorker) handleBatch(l *messageLane) {
 	clear(w.claimed)
 	clear(w.messages) // an idle worker keeps no buffers alive
 	if held != nil {
-		w.hold(held)
+		w.hold(held.ackFirst)
 	}
 }
 

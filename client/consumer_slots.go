@@ -24,7 +24,7 @@ type messageSlots struct {
 	mu               sync.Mutex
 	maxSlots         int // ConsumerOptions.SharedCreditCount
 	applicationLimit int // see Consumer.Limit
-	minCapacity      int // see clienthook.ReadAhead
+	minCapacity      int // see internalAPI.ReadAhead
 	closed           bool
 	// activeReceiveLoops counts the active calls of Run, RunBatch and Messages, each of which can use all slots.
 	// receiveDemand is how many messages the waiting calls of Receive can take.

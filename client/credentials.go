@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
@@ -14,13 +13,6 @@ import (
 // Client logs that and keeps the previous token.
 func WithTokenFile(path string) Option {
 	return func(c *config) { c.tokenFile = &path }
-}
-
-func init() {
-	clienthook.FileTokens = func(path string, read func() string) any {
-		tokens := link.NewFileTokenCache(path, read)
-		return Option(func(c *config) { c.link.TokenCache, c.tokenFile = tokens, nil })
-	}
 }
 
 // TLSFiles names PEM files.

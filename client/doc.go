@@ -126,4 +126,5 @@
 //     [Share] or a [Route].
 //   - Serving remote workers: [WithGateway], [MemoryLimit] and [Message.DropContent].
 //   - Building blocks of commands: [Client.Backup] and [CompleteAddr].
+//   - The methods of [Internal].
 package client

@@ -1,19 +1,6 @@
 package client
 
-import (
-	"context"
-
-	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
-	"github.com/mortarmq/mortarmq/internal/leaderfeed"
-)
-
-func init() {
-	clienthook.LocalLeaders = func(feed *leaderfeed.Feed) any {
-		return Option(func(c *config) { c.link.LocalLeaders = feed })
-	}
-	clienthook.IsWatchDial = link.IsWatchDial
-}
+import "context"
 
 // MemoryLimit bounds the memory of received messages across Clients; see WithGateway. It is used concurrently.
 type MemoryLimit interface {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -58,12 +57,6 @@ func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16,
 		return 0, fmt.Errorf("add partitions to %q: %w", topic, err)
 	}
 	return int(result.Added), nil
-}
-
-func init() {
-	clienthook.FirstPartitionCount = func(ctx context.Context, c any, topic string, current uint16) (uint16, error) {
-		return originalPartitionCount(ctx, c.(*Client), topic, current)
-	}
 }
 
 // originalPartitionCount finds the partition count that a topic was created with. A lookup succeeds with any count from

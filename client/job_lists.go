@@ -5,21 +5,18 @@ import (
 	"context"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func init() {
-	clienthook.ListDelayed = func(
-		ctx context.Context, c any, topic string, m protocol.Delayed,
-	) (result protocol.DelayedResult, partitions uint16, err error) {
-		frame := func(s *cachedPlacement, local uint16) []byte {
-			m.TopicID, m.Incarnation, m.Partition = uint32(s.topic.ID), s.incarnation, local
-			return m.AppendFrame(nil)
-		}
-		partitions, err = listJobs(ctx, c.(*Client), topic, m.Partition, &result, frame)
-		return result, partitions, err
+func listDelayed(
+	ctx context.Context, c *Client, topic string, m protocol.Delayed,
+) (result protocol.DelayedResult, partitions uint16, err error) {
+	frame := func(s *cachedPlacement, local uint16) []byte {
+		m.TopicID, m.Incarnation, m.Partition = uint32(s.topic.ID), s.incarnation, local
+		return m.AppendFrame(nil)
 	}
+	partitions, err = listJobs(ctx, c, topic, m.Partition, &result, frame)
+	return result, partitions, err
 }
 
 // listJobs sends the frame of a DELAYED to the leader of a partition, and decodes the response into

@@ -1,15 +1,6 @@
 package client
 
-import (
-	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
-)
-
-func init() {
-	clienthook.Stored = func(message any, to *batch.Stored) { message.(*Message).toStored(to) }
-	clienthook.ReadAhead = func(consumer any, window int) { consumer.(*Consumer).slots.setMinCapacity(window) }
-	clienthook.DropContents = func(messages any) { dropContents(messages.([]*Message)) }
-}
+import "github.com/mortarmq/mortarmq/internal/batch"
 
 // toStored is the inverse of messageArena.setContent.
 func (m *Message) toStored(to *batch.Stored) {

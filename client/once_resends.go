@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // resendWindow is how long a resend is recognized. RocketMQ's clients give up after three attempts of 3 s each.
@@ -15,13 +13,10 @@ const resendWindow = time.Minute
 // down.
 var errResendsOfSpreadTopic = errors.New("resends to a spread topic are not recognized")
 
-func init() {
-	clienthook.PublishUnlessResent = func(ctx context.Context, c any, topic string, records any) (any, error) {
-		list := records.([]Record)
-		call := onceCall{
-			opts: OnceOptions{Window: resendWindow, FailFast: true}, dropsResends: true,
-			records: list, results: make([]OnceResult, len(list)),
-		}
-		return call.results, call.run(ctx, c.(*Client), topic)
+func publishUnlessResent(ctx context.Context, c *Client, topic string, records []Record) ([]OnceResult, error) {
+	call := onceCall{
+		opts: OnceOptions{Window: resendWindow, FailFast: true}, dropsResends: true,
+		records: records, results: make([]OnceResult, len(records)),
 	}
+	return call.results, call.run(ctx, c, topic)
 }

@@ -1,16 +1,6 @@
 package client
 
-import (
-	"context"
-
-	"github.com/mortarmq/mortarmq/client/internal/observe"
-)
-
-func init() {
-	observe.SendAsync = func(ctx context.Context, producer, record, done any) any {
-		return producer.(*Producer).sendAsync(ctx, record.(*Record), done.(func(Result, error)))
-	}
-}
+import "context"
 
 // sendAsync is SendAsync. If done is not nil, it gets the result too, under the rules of SendFunc's callback.
 func (p *Producer) sendAsync(ctx context.Context, m *Record, done func(Result, error)) *Future {

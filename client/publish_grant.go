@@ -3,15 +3,8 @@ package client
 import (
 	"context"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-func init() {
-	clienthook.PublishDenial = func(ctx context.Context, c any, topic string) error {
-		return publishDenial(ctx, c.(*Client), topic)
-	}
-}
 
 // publishDenial returns the broker's refusal if c may not publish to the topic, and otherwise nil. It publishes to a
 // partition that no topic has: the broker checks the grant first, and stores nothing.

@@ -3,19 +3,12 @@ package client
 import (
 	"context"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func init() {
-	clienthook.NewCancelledLister = func(r any) clienthook.CancelledLister {
-		return &cancelledLister{reader: r.(*Reader), nodes: map[*fetcher]*listingNode{}}
-	}
-}
-
 // cancelledLister asks the nodes that a Reader reads from which messages are cancelled, so it needs a leader no more
 // than the Reader does. It has its own connections, because on the Reader's a response would wait for the long polls
-// of quiet partitions. It implements clienthook.CancelledLister.
+// of quiet partitions.
 type cancelledLister struct {
 	reader *Reader
 	nodes  map[*fetcher]*listingNode
@@ -27,7 +20,7 @@ type listingNode struct {
 	conn *readConn // nil until it is needed, and after a failure
 }
 
-// List implements clienthook.CancelledLister.
+// List sends a CANCELLED request to a node that serves reads.
 func (l *cancelledLister) List(
 	ctx context.Context, partition uint16, from uint64,
 ) (result protocol.CancelledResult, err error) {
@@ -69,7 +62,7 @@ func (l *cancelledLister) fetcherOf(partition uint16) (found *fetcher) {
 	return found
 }
 
-// Close implements clienthook.CancelledLister.
+// Close closes the lister's connections.
 func (l *cancelledLister) Close() {
 	for _, node := range l.nodes {
 		node.close()

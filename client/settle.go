@@ -4,18 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-func init() {
-	clienthook.DetachLease = func(batch, message any, left time.Duration, token protocol.LeaseToken) {
-		detachLease(batch.(*AckBatch), message.(*Message), left, token)
-	}
-	clienthook.Settle = func(ctx context.Context, c any, topic string, m protocol.Settle) error {
-		return settleDetachedLease(ctx, c.(*Client), topic, m)
-	}
-}
 
 // detachedLease has the fields of a NACK with the flag DETACH, which lets a lease outlive the member that holds it.
 type detachedLease struct {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -66,7 +65,7 @@ func (a *Client) Delayed(ctx context.Context, topic, group string, opts DelayedO
 	limit, size, unfinishedScans := cmp.Or(opts.Limit, defaultDelayedLimit), 0, 0
 	for len(page.Delayed) < limit && size < protocol.MaxDelayedResultBytes &&
 		unfinishedScans < maxUnfinishedDelayedScans {
-		r, partitions, err := clienthook.ListDelayed(ctx, a.c, topic, protocol.Delayed{
+		r, partitions, err := client.Internal.ListDelayed(ctx, a.c, topic, protocol.Delayed{
 			Partition: opts.FromPartition, From: opts.From, Limit: uint16(limit - len(page.Delayed)),
 			ValueBytes: uint32(cmp.Or(opts.ValueBytes, protocol.MaxDelayedValueBytes)),
 			Match:      []byte(opts.Match), Group: []byte(group),

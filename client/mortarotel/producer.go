@@ -9,7 +9,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/client/internal/observe"
 )
 
 // Producer is a client.Producer whose publishes are traced. A call within a sampled span has a span of its own, which
@@ -57,7 +56,7 @@ func (p *Producer) SendAsync(ctx context.Context, m client.Record) *client.Futur
 	}
 	done := func(result client.Result, err error) { endSend(span, result, err) }
 	// Passing &m would move m to the heap for unsampled messages too.
-	return observe.SendAsync(ctx, p.Producer, new(m), done).(*client.Future)
+	return client.Internal.SendAsync(ctx, p.Producer, new(m), done)
 }
 
 // SendFunc is [client.Producer.SendFunc] with a span, which ends before done is called.

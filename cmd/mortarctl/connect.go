@@ -16,7 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
@@ -168,7 +167,7 @@ func (b *brokerFlags) load(log *slog.Logger) ([]client.Option, error) {
 	}
 	opts := []client.Option{client.WithToken(token())}
 	if info, err := os.Stat(b.tokenFile); err == nil && info.Mode().IsRegular() {
-		opts = append(opts, clienthook.FileTokens(b.tokenFile, token).(client.Option))
+		opts = append(opts, client.Internal.WithFileTokens(b.tokenFile, token))
 	}
 	files, err := b.tls.open(log)
 	if files != nil {

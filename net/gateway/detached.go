@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -39,9 +38,9 @@ func leaseToken(owner Key, handle string) (token protocol.LeaseToken) {
 	return token
 }
 
-// Detach is Close for a node that stops. In such a queue, each message stays leased until its receipt's deadline.
+// Detach is Receipts.Close for a node that stops. In such a queue, each message stays leased until its receipt's deadline.
 // If the session belongs to a connection, nothing can report its worker's end any more, so the group's lease applies.
-func (t *Receipts[M]) Detach(owner Key) {
+func Detach(t *Receipts[*client.Message], owner Key) {
 	// The lock is held until the commit, so that a call which misses its receipt here finds it at the leader.
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,7 +50,7 @@ func (t *Receipts[M]) Detach(owner Key) {
 		if owner.Conn != nil {
 			left = 0
 		}
-		clienthook.DetachLease(&batch, t.takeLocked(handle), left, leaseToken(owner, handle))
+		client.Internal.DetachLease(&batch, t.takeLocked(handle), left, leaseToken(owner, handle))
 	}
 	t.byHandle = nil
 	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
@@ -91,7 +90,7 @@ func (r DetachedReceipt) Settle(ctx context.Context, c *client.Client, s Settlem
 	m := r.request
 	m.Action, m.Reason, m.Error = s.Action, s.Nack.Reason, protocol.CleanNackError(s.Nack.Error)
 	m.TimeMs = uint32((max(s.Lease, s.Nack.Delay) + time.Millisecond - 1) / time.Millisecond)
-	err := clienthook.Settle(ctx, c, r.topic, m)
+	err := client.Internal.Settle(ctx, c, r.topic, m)
 	switch code, _ := protocol.CodeOf(err); code {
 	case protocol.CodeUnknownDelivery, protocol.CodeUnknownTopic, protocol.CodeUnknownGroup,
 		protocol.CodeUnknownPartition, protocol.CodeAccessDenied, protocol.CodeFeatureNotEnabled:

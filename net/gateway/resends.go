@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // PublishUnlessResent is Publish for records that have ids, from clients that resend after a timeout. A resend stores
@@ -21,13 +20,13 @@ func (m *Memory) PublishUnlessResent(
 		bytes += Size(records[i].Key, records[i].Value, records[i].Properties)
 	}
 	m.Requests.Add(user, bytes)
-	results, err := clienthook.PublishUnlessResent(ctx, c, p.Topic().Name, records)
+	results, err := client.Internal.PublishUnlessResent(ctx, c, p.Topic().Name, records)
 	m.Requests.Add(user, -bytes)
 
 	outcomes := make([]Outcome, len(records))
 	var failed []int
 	var again []client.Record
-	for i, r := range results.([]client.OnceResult) {
+	for i, r := range results {
 		switch {
 		case err == nil && r.Err == nil:
 			outcomes[i].Result = client.Result{Partition: r.Partition, Sequence: r.Sequence}

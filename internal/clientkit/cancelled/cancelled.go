@@ -8,16 +8,21 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // maxAge is how old the list may be by which a message counts as not cancelled.
 const maxAge = time.Second
 
+// lister is what client.Internal.NewCancelledLister returns.
+type lister interface {
+	List(ctx context.Context, partition uint16, from uint64) (protocol.CancelledResult, error)
+	Close()
+}
+
 // Set is the cancelled messages of a topic. It belongs to the goroutine that calls the Reader's Next.
 type Set struct {
-	lister      clienthook.CancelledLister
+	lister      lister
 	byPartition map[uint16]*listedRange
 	// expired is set by a timer when the oldest list is too old, which saves reading the clock for each message.
 	expired atomic.Bool
@@ -31,7 +36,7 @@ type listedRange struct {
 
 // Of returns the Set for the partitions of r. The caller closes it.
 func Of(r *client.Reader) *Set {
-	return &Set{lister: clienthook.NewCancelledLister(r), byPartition: map[uint16]*listedRange{}}
+	return &Set{lister: client.Internal.NewCancelledLister(r), byPartition: map[uint16]*listedRange{}}
 }
 
 // Close closes the Set's connections.

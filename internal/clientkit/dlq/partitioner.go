@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -93,7 +92,7 @@ type partitioner struct {
 }
 
 func newPartitioner(ctx context.Context, c *client.Client, t client.Topic) (partitioner, error) {
-	first, err := clienthook.FirstPartitionCount(ctx, c, t.Name, t.Partitions)
+	first, err := client.Internal.FirstPartitionCount(ctx, c, t)
 	if err != nil || first == t.Partitions {
 		return partitioner{}, err
 	}

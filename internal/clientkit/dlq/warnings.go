@@ -12,7 +12,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -78,7 +77,7 @@ func (w *Warnings) Previewed(ctx context.Context, origins *Origins, l *Letter) {
 		w.probed[topic] = true
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		if err := clienthook.PublishDenial(ctx, origins.Client, topic); err != nil {
+		if err := client.Internal.PublishDenial(ctx, origins.Client, topic); err != nil {
 			w.report(fmt.Sprintf("a redrive to topic %q would fail: %v", topic, err))
 		}
 	}

@@ -81,7 +81,7 @@ func (r receiver) Topic() client.Topic { return r.consumer.Topic() }
 // whose leases outlast a node that stops.
 func (r receiver) leave(cause error) {
 	if errors.Is(cause, gateway.ErrStopping) {
-		r.receipts.Detach(r.key)
+		gateway.Detach(r.receipts, r.key)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()

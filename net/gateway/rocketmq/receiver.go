@@ -60,7 +60,7 @@ func (r *receiver) detachReceipts() {
 	var detaching sync.WaitGroup
 	for _, found := range r.byID.Range {
 		k := found.(*consumer)
-		detaching.Go(func() { k.receipts.Detach(k.key) })
+		detaching.Go(func() { gateway.Detach(k.receipts, k.key) })
 	}
 	detaching.Wait()
 }

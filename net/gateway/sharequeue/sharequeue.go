@@ -12,7 +12,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/net/gateway"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -75,7 +74,7 @@ func (q *Queues) Join(ctx context.Context, m workqueue.Membership) (workqueue.Wo
 	} else if err != nil {
 		return nil, err
 	}
-	return &worker{session: s, ahead: newReadAhead(func(n int) { clienthook.ReadAhead(s.Value, n) })}, nil
+	return &worker{session: s, ahead: newReadAhead(func(n int) { client.Internal.ReadAhead(s.Value, n) })}, nil
 }
 
 // worker implements workqueue.Worker. Each unsettled record counts as a receipt of the gateway.
@@ -102,7 +101,7 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 	size := 0
 	for i, m := range messages[:n] {
 		r := &dst[start+i]
-		clienthook.Stored(m, &r.Stored)
+		client.Internal.Stored(m, &r.Stored)
 		r.Partition, r.Attempt, r.Delivery, r.ReceivedAt = m.Partition, m.Attempt, m, firstAt
 		size += len(r.Key) + len(r.Value) + len(r.Headers)
 	}
@@ -134,7 +133,7 @@ func (w *worker) DropContent(records []workqueue.Record) {
 	for i := range records {
 		w.received = append(w.received, records[i].Delivery.(*client.Message))
 	}
-	clienthook.DropContents(w.received)
+	client.Internal.DropContents(w.received)
 	clear(w.received)
 }
 
@@ -160,7 +159,7 @@ func (w *worker) Settle(verdicts []workqueue.Verdict) func(context.Context) erro
 		case workqueue.Returned:
 			_ = m.Release() // it fails only if the delivery has ended
 		case workqueue.Detached: // without a token, because Kafka's clients never acknowledge it in a later session
-			clienthook.DetachLease(&batch, m, v.Left, protocol.LeaseToken{})
+			client.Internal.DetachLease(&batch, m, v.Left, protocol.LeaseToken{})
 		default:
 			batch.Nack(m, failures[v.Outcome])
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -112,17 +113,14 @@ func (r *Registry) KafkaHome() (Group, error) {
 	return r.Group(home.Group)
 }
 
-// minKafkaLevel is the feature level that a member needs. Only a group of 0.9.0 that is not finalized has a lower one.
-const minKafkaLevel = 5
-
 // checkJoins returns why a group, which has reported this status, cannot become a member.
 func (r *Registry) checkJoins(name string, status *kafkahome.Status) error {
 	switch err := r.checkTakesShares(name); {
 	case err != nil:
 		return err
-	case status.FeatureLevel < minKafkaLevel:
+	case feature.Level(status.FeatureLevel) < feature.Oldest:
 		return refused("replica group %q is at feature level %d, and this needs %d; run "+
-			"'mortarmq cluster finalize'", name, status.FeatureLevel, minKafkaLevel)
+			"'mortarmq cluster finalize'", name, status.FeatureLevel, feature.Oldest)
 	case status.Required && len(status.Tokens) == 0:
 		return refused("replica group %q asks clients to log in, so it needs home_token_file, with the same token in "+
 			"every replica group", name)

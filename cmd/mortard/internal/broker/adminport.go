@@ -9,7 +9,6 @@ import (
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/gateway/console"
@@ -100,7 +99,7 @@ type apiDialer struct {
 
 // withLocalLeaders lets a client within this process hear of a new leader from this node, without a connection.
 func (s *source) withLocalLeaders() goclient.Option {
-	return clienthook.LocalLeaders(s.leaderFeed()).(goclient.Option)
+	return goclient.Internal.WithLocalLeaders(s.leaderFeed())
 }
 
 func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...goclient.Option) (*goclient.Client, error) {

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/netdial"
 )
 
@@ -106,7 +106,7 @@ func (inv *Invocation) dialTCP(ctx context.Context, _, addr string) (net.Conn, e
 		err := fmt.Errorf("context %q does not name %q, so its token is not sent there; "+
 			"if that node belongs to the cluster, add it to the context; if it is in another replica group, "+
 			"save a context for that group with the same token file and CA", c.Name, addr)
-		if !clienthook.IsWatchDial(ctx) {
+		if !client.Internal.IsWatchDial(ctx) {
 			inv.NoteOnce("referral", "%v", err)
 		}
 		return nil, err

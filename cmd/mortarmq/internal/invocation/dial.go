@@ -11,7 +11,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -73,10 +72,10 @@ func (inv *Invocation) withToken(token string) client.Option {
 	if !isRegularFile(inv.tokenFile) || token == "" {
 		return client.WithToken(token)
 	}
-	return clienthook.FileTokens(inv.tokenFile, func() string {
+	return client.Internal.WithFileTokens(inv.tokenFile, func() string {
 		current, _ := inv.readToken() // only the first call can fail
 		return current
-	}).(client.Option)
+	})
 }
 
 // isRegularFile is false for a pipe. A client must not promise the broker to renew a token that came from one.

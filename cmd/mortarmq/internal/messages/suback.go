@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // maxWrittenBatches bounds the batches that are written but not yet taken.
@@ -27,8 +26,8 @@ const (
 
 // writtenBatch is a batch that is in the output, but not acknowledged.
 type writtenBatch struct {
-	clienthook.HeldBatch
-	ends []int64 // the offset in the output at which each message ends
+	ackFirst func(n int)
+	ends     []int64 // the offset in the output at which each message ends
 }
 
 func (b *writtenBatch) end() int64 { return b.ends[len(b.ends)-1] }
@@ -41,7 +40,7 @@ func countThrough(ends []int64, offset int64) int {
 // ackThrough acknowledges the messages that lie wholly before an offset, and returns how many do not.
 func (b *writtenBatch) ackThrough(offset int64) (left int) {
 	n := countThrough(b.ends, offset)
-	b.AckFirst(n)
+	b.ackFirst(n)
 	return len(b.ends) - n
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/outlet"
-	"github.com/mortarmq/mortarmq/internal/clienthook"
 )
 
 // subscription is a run of sub that prints. Except for count, its state belongs to the one handler.
@@ -70,7 +69,7 @@ func (s *subscription) acknowledge(ctx context.Context) error {
 // write prints messages until ctx ends.
 func (s *subscription) write(ctx context.Context) error {
 	done := make(chan error, 1)
-	go func() { done <- clienthook.RunHeldBatches(ctx, s.consumer, client.BatchHandler(s.handle), s.hold) }()
+	go func() { done <- client.Internal.RunHeldBatches(ctx, s.consumer, s.handle, s.hold) }()
 	spare := time.NewTimer(spareAfter)
 	defer spare.Stop()
 	var endErr error
@@ -118,11 +117,11 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 }
 
 // hold passes the batch that handle has written to the acknowledger.
-func (s *subscription) hold(b clienthook.HeldBatch) {
+func (s *subscription) hold(ackFirst func(n int)) {
 	if len(s.ends) == 0 {
 		return
 	}
-	s.acks.add(writtenBatch{b, s.ends})
+	s.acks.add(writtenBatch{ackFirst, s.ends})
 	if s.lockstep {
 		s.acks.pending.Wait()
 	}
