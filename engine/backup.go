@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -58,7 +58,7 @@ func newBackupServer(e *Engine) *backupServer {
 
 // handleRequest decodes a BACKUP request and starts a goroutine that serves it. It runs on an event loop, and does not
 // keep payload after it returns.
-func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte) {
+func (b *backupServer) handleRequest(c port.Client, req uint64, payload []byte) {
 	var m protocol.Backup
 	if err := m.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpBackup, err.Error()))

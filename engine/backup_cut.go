@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -126,7 +127,7 @@ func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
 }
 
 // topicStillExists reports whether t has not been deleted. A later topic that reuses its id does not count.
-func (e *Engine) topicStillExists(t *coord.Topic) bool {
+func (e *Engine) topicStillExists(t *port.Topic) bool {
 	now, ok := e.coord.Registry().Topic(t.ID)
 	return ok && now.Incarnation == t.Incarnation
 }

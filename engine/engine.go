@@ -30,6 +30,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -320,7 +321,7 @@ func (e *Engine) shardOf(topic, partition uint16) *shard.Shard {
 func (e *Engine) Stopping() { e.coord.Stopping() }
 
 // ClientClosed tells the engine that a connection is gone. Its requests in flight are still carried out.
-func (e *Engine) ClientClosed(c coord.Client) { e.coord.Closed(c) }
+func (e *Engine) ClientClosed(c port.Client) { e.coord.Closed(c) }
 
 // ClientWritable tells the engine that a connection has sent its queued output and can take more.
-func (e *Engine) ClientWritable(c coord.Client) { e.coord.Writable(c) }
+func (e *Engine) ClientWritable(c port.Client) { e.coord.Writable(c) }

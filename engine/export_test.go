@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/internal/volume"
@@ -57,11 +57,11 @@ func (o *Options) DisableCopyOnWrite(log *slog.Logger) {
 	o.disableCopyOnWrite(log)
 }
 
-func (in *Ingress) ResolvePartition(p *protocol.Pub) (topic *coord.Topic, partition uint16, code protocol.ErrorCode, text string) {
+func (in *Ingress) ResolvePartition(p *protocol.Pub) (topic *port.Topic, partition uint16, code protocol.ErrorCode, text string) {
 	return in.resolvePartition(p)
 }
 
-func (e *Engine) ShardStats(i int) ShardStats {
+func (e *Engine) ShardStats(i int) port.ShardStats {
 	return e.shardStats(i)
 }
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -68,7 +68,7 @@ func (l *steadyLoad) publish(p *protocol.Pub) {
 
 func (l *steadyLoad) pass(d time.Duration) { l.runUntil(d, func() bool { return false }) }
 
-func (l *steadyLoad) stats() engine.ShardStats {
+func (l *steadyLoad) stats() port.ShardStats {
 	return l.e.ShardStats(enginetest.ShardIndex(l.e, l.id, 0))
 }
 

@@ -3,9 +3,9 @@ package engine
 import (
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -43,19 +43,19 @@ func (e *Engine) NewIngress() *Ingress {
 
 // Publish handles a PUB request. It copies p's key and value, so the caller may reuse p as soon as it returns. The
 // response comes through c.Complete(req, ...), possibly before Publish returns.
-func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (in *Ingress) Publish(c port.Client, req uint64, p *protocol.Pub) {
 	in.PublishOwned(c, req, p, nil)
 }
 
 // PublishOwned is like Publish, but does not copy p's key and value. They must stay valid until the engine calls
 // own.Release, which it does exactly once.
-func (in *Ingress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+func (in *Ingress) PublishOwned(c port.Client, req uint64, p *protocol.Pub, own port.Releaser) {
 	in.publish(c, req, protocol.OpPub, protocol.UnknownIncarnation, p, own)
 }
 
 // publish checks a PUB or PUB_BATCH and adds it to the batch for its shard.
 func (in *Ingress) publish(
-	c coord.Client, req uint64, op protocol.Op, incarnation uint64, p *protocol.Pub, own coord.Releaser,
+	c port.Client, req uint64, op protocol.Op, incarnation uint64, p *protocol.Pub, own port.Releaser,
 ) {
 	topic, partition, code, text := in.resolvePartition(p)
 	if code == 0 && topic.Settings.Compacted() && redrivesToAllGroups(op, p) {
@@ -100,7 +100,7 @@ func (in *Ingress) batchForNextPublish(i int) *shard.Batch {
 const unknownTopicIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
 
 // resolvePartition finds the topic and the partition of p. If p must be refused, it returns an error code and text.
-func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partition uint16, code protocol.ErrorCode, text string) {
+func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *port.Topic, partition uint16, code protocol.ErrorCode, text string) {
 	registry := in.engine.coord.Registry()
 	topic, ok := registry.Topic(p.TopicID)
 	if !ok && registry.Quarantined() {
@@ -126,7 +126,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 		return topic, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
 	}
 	if topic.Settings.Import.Copying() {
-		return topic, 0, protocol.CodeBackpressure, port.ImportingText
+		return topic, 0, protocol.CodeBackpressure, waits.ImportingText
 	}
 	if p.DelayMs > 0 && topic.Settings.Compacted() {
 		return topic, 0, protocol.CodeInvalidTopic, port.CompactedNoDelayText
@@ -159,7 +159,7 @@ func (in *Ingress) resolvePartition(p *protocol.Pub) (topic *coord.Topic, partit
 
 // refuse responds to a request with an error. It releases the request's memory through the parameter own, unless that
 // is nil.
-func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.Releaser, code protocol.ErrorCode, text string) {
+func (in *Ingress) refuse(c port.Client, req uint64, op protocol.Op, own port.Releaser, code protocol.ErrorCode, text string) {
 	in.errFrameBuffer = protocol.AppendErr(in.errFrameBuffer[:0], code, op, text)
 	c.Complete(req, in.errFrameBuffer)
 	if own != nil {
@@ -169,7 +169,7 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 
 // Request handles any request other than a publish, and copies its payload. The component that handles op decodes it,
 // and closes the connection if it is malformed.
-func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+func (in *Ingress) Request(c port.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.OwnerBackups {
 		in.engine.backupServer.handleRequest(c, req, payload)
 		return
@@ -191,7 +191,7 @@ func (in *Ingress) readTimeOf(op protocol.Op) time.Duration {
 
 // Interrupt ends the PULL requests of client c that are waiting for messages. The listener calls it when a later
 // request arrives on that connection. It takes effect after the earlier calls of Request.
-func (in *Ingress) Interrupt(c coord.Client) {
+func (in *Ingress) Interrupt(c port.Client) {
 	in.flushCoordRequests()
 	in.engine.coord.Interrupt(c)
 }

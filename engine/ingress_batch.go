@@ -3,14 +3,14 @@ package engine
 import (
 	"math"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // PublishBatch takes a PUB_BATCH whose batch the caller has validated. The batch is stored as one record, whole or not
 // at all, and gets one response. If the parameter own is nil, p.Batch is copied before PublishBatch returns. Otherwise
 // p.Batch must stay valid until the engine calls own.Release, which it does exactly once.
-func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+func (in *Ingress) PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser) {
 	if code, text := in.checkBatch(p); code != 0 {
 		in.refuse(c, req, protocol.OpPubBatch, own, code, text)
 		return

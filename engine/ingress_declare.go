@@ -6,7 +6,7 @@ import (
 	"math"
 	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -55,7 +55,7 @@ func (e *Engine) declareWithClient(ctx context.Context, d *declareClient, m *pro
 	}
 }
 
-// declareClient stands in for a connection during one DECLARE, and keeps the response. It implements coord.Client.
+// declareClient stands in for a connection during one DECLARE, and keeps the response. It implements port.Client.
 type declareClient struct {
 	result []byte
 	err    error
@@ -68,7 +68,7 @@ type declareClient struct {
 func (d *declareClient) ServesKafka() bool { return d.servesKafka }
 
 // FollowsRoutes reports whether the request may concern a placement of a spread topic. It implements
-// coord.RouteFollower.
+// port.RouteFollower.
 func (d *declareClient) FollowsRoutes() bool { return d.followsRoutes }
 
 // ID returns the same id for all declareClients, so they share one coordinator session, which is never closed. That is
@@ -98,8 +98,8 @@ func (d *declareClient) CompleteRun(req uint64, frames []byte, _ int) { d.Comple
 // The remaining methods concern subscriptions and sockets, which a declareClient does not have.
 
 func (*declareClient) Push([]byte)                                  {}
-func (*declareClient) PushOwned(_ []byte, owner coord.Releaser)     { owner.Release() }
-func (*declareClient) PushValue(_, _ []byte, owner coord.Releaser)  { owner.Release() }
+func (*declareClient) PushOwned(_ []byte, owner port.Releaser)      { owner.Release() }
+func (*declareClient) PushValue(_, _ []byte, owner port.Releaser)   { owner.Release() }
 func (*declareClient) Flush()                                       {}
 func (*declareClient) Outstanding() int                             { return 0 }
 func (*declareClient) Pulls() *atomic.Int32                         { return new(atomic.Int32) }

@@ -4,7 +4,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -14,7 +13,7 @@ import (
 // Read is a FETCH request whose result is reported in its fields instead of response frames. The engine owns it from
 // Ingress.Read until its Sink is called.
 type Read struct {
-	Topic     *coord.Topic
+	Topic     *port.Topic
 	Partition uint16
 	// From is the first sequence wanted. MaxBytes bounds the records after the first one.
 	From     uint64
@@ -98,7 +97,7 @@ func (r *Read) Release() {
 // Keep transfers the ownership of Records' memory to the caller. The memory stays valid until the returned Releaser is
 // released, even if r is released or reused. A caller must keep at most Engine.MaxKeptReads reads at once, and none for
 // more than a few seconds.
-func (r *Read) Keep() coord.Releaser {
+func (r *Read) Keep() port.Releaser {
 	owner := r.memoryOwner
 	r.memoryOwner = nil
 	return owner

@@ -3,7 +3,7 @@ package engine
 import (
 	"sync"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -31,7 +31,7 @@ func (b *partitionStarts) raiseFirstSequence(id wal.StreamID, incarnation uint64
 
 // FirstSequence returns the lowest sequence of a partition that neither retention nor a purge has removed. Any
 // goroutine may call it.
-func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
+func (e *Engine) FirstSequence(t *port.Topic, partition uint16) uint64 {
 	if t.Settings.Compacted() {
 		return e.coord.LogStart(t, partition)
 	}

@@ -24,20 +24,11 @@ type Stats struct {
 	Quarantined []wal.QuarantineReport
 	// Full says that publishes are refused because a disk is nearly full.
 	Full   bool
-	Shards []ShardStats
+	Shards []port.ShardStats
 	Coord  *coord.Stats
 	// Devices has each device that holds shards.
-	Devices []DeviceStats
+	Devices []port.DeviceStats
 }
-
-// DeviceStats describes the space of one device.
-type DeviceStats = port.DeviceStats
-
-// ShardStats counts what one shard has done since the start.
-type ShardStats = port.ShardStats
-
-// ReplicaStats is a node's progress with one log, as the leader sees it.
-type ReplicaStats = port.ReplicaStats
 
 // Stats returns the engine's figures, with those of the topics and groups that q selects.
 func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
@@ -50,7 +41,7 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	s.Quarantined = slices.Clone(e.quarantineReports)
 	e.mu.Unlock()
 	s.Devices = slices.Collect(e.shards.Devices())
-	s.Full = slices.ContainsFunc(s.Devices, DeviceStats.Full)
+	s.Full = slices.ContainsFunc(s.Devices, port.DeviceStats.Full)
 	s.Backend, s.Reason = e.Backend()
 	for i := range e.shards {
 		st := e.shardStats(i)
@@ -75,7 +66,7 @@ func (e *Engine) SampleWaits(ctx context.Context) (waits.Sample, error) {
 
 // shardStats returns a shard's figures, including the scrub statistics of the engines that this node had open before it
 // reopened.
-func (e *Engine) shardStats(i int) ShardStats {
+func (e *Engine) shardStats(i int) port.ShardStats {
 	st := e.shards[i].Stats()
 	if m := e.opts.member; m != nil && i < len(m.EarlierScrubStats) {
 		now, earlier := &st.Scrub, &m.EarlierScrubStats[i]

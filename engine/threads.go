@@ -3,17 +3,17 @@ package engine
 import (
 	"errors"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
 // openSleepers creates the objects that the coordinator and each delivery loop block on when they are idle. A simulated
 // engine has none.
-func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sleeper, err error) {
+func (e *Engine) openSleepers(journals int) (own port.Sleeper, loops []port.Sleeper, err error) {
 	if e.opts.Stepped {
 		return nil, nil, nil
 	}
-	all := make([]coord.Sleeper, 1+journals)
+	all := make([]port.Sleeper, 1+journals)
 	for i := range all {
 		s, err := ring.NewSleeper()
 		if err != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -61,7 +61,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	if topics := s.Coord.Topics; len(topics) != 1 || topics[0].TimerStored != 1 {
 		t.Errorf("%+v", topics)
 	}
-	if _, err := p.Lookup(delivery.TimerTopic); !errors.Is(err, protocol.CodeInvalidTopic) {
+	if _, err := p.Lookup(port.TimerTopic); !errors.Is(err, protocol.CodeInvalidTopic) {
 		t.Errorf("a client looks up the timer store: %v", err)
 	}
 

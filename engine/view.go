@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -24,7 +24,7 @@ type View struct {
 	// Registry.
 	Refilling bool
 	// Registry is nil while the node has no open data. On a follower it may be behind.
-	Registry *coord.Registry
+	Registry *port.Registry
 	// Leader is the leader's node_id, which is one less than its replica.NodeID, or -1 if none is known. It is 0 on a
 	// standalone broker.
 	Leader    int

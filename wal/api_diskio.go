@@ -10,6 +10,3 @@ func NoSpace(err error) bool { return diskio.NoSpace(err) }
 // Disk is the I/O interface of this package, implemented by *ring.Ring and by the simulated disk. Completion callbacks
 // run on the goroutine that polls or waits on the disk.
 type Disk = diskio.Disk
-
-// Waiter is a Disk whose owner may block for completions; recovery and clean shutdown need it.
-type Waiter = diskio.Waiter

@@ -51,9 +51,6 @@ const MaxSnapshotBytes = format.MaxSnapshotBytes
 var (
 	// ErrCorrupt is matched by every *CorruptionError.
 	ErrCorrupt = format.ErrCorrupt
-	// ErrShort means that the bytes end inside a record, as they do after a torn write. It is corruption only if the
-	// missing bytes were once durable, which the caller must decide.
-	ErrShort = format.ErrShort
 	// ErrRoundFull means that the round being filled has no space left. Seal it, then append again.
 	ErrRoundFull = format.ErrRoundFull
 	// ErrJournalFull means that the journal has no space until rounds are trimmed. Messages get it early, so that a
@@ -61,8 +58,6 @@ var (
 	ErrJournalFull = format.ErrJournalFull
 	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; retry after rounds are released.
 	ErrNoMemory = format.ErrNoMemory
-	// ErrFailed is matched by every *FailedError.
-	ErrFailed = format.ErrFailed
 )
 
 // CorruptionError reports bytes on disk that once were durable and are no longer what was written. It is never
@@ -73,22 +68,12 @@ type CorruptionError = format.CorruptionError
 // build reads it.
 type VersionError = format.VersionError
 
-// FailedError is the sticky error of a journal or a store after a write or a flush failed. What the page cache or the
-// device holds of that file can't be trusted any more, so nothing further is acknowledged and the operation is never
-// retried. Only a restart, which reads everything from the disk again, clears it. errors.Is(err, ErrFailed) is true for
-// it.
-type FailedError = format.FailedError
-
 const (
 	// RecordHeaderLen is the length in bytes of a record's header.
 	RecordHeaderLen = format.RecordHeaderLen
-	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
-	MaxKeyLen = format.MaxKeyLen
 	// MaxValueLen is the largest value in bytes: the largest message plus the envelope of a dead letter. A batch, which
 	// has no key, may have up to protocol.MaxBatchLen bytes.
 	MaxValueLen = format.MaxValueLen
-	// MaxRecordLen is the length in bytes of the largest record.
-	MaxRecordLen = format.MaxRecordLen
 )
 
 const (
@@ -102,8 +87,6 @@ const (
 	FlagControl = format.FlagControl
 	// GapFlags are the flags of a gap record: a control record that takes many sequences. See GapValue.
 	GapFlags = format.GapFlags
-	// FlagDelayed says that the record has a delay. PutRecord sets it.
-	FlagDelayed = format.FlagDelayed
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
 	FlagBatch = format.FlagBatch
 	// FlagCreateTime says that every producer time in a batch is a real timestamp, even if it is 0.
@@ -113,8 +96,6 @@ const (
 	FlagAppendTime = format.FlagAppendTime
 	// FlagExcessHeaders says that some message of a batch has headers that only Kafka consumers get.
 	FlagExcessHeaders = format.FlagExcessHeaders
-	// MaxReplFlags is the largest value of replication_flags.
-	MaxReplFlags = format.MaxReplFlags
 	// ContinuesPublish, in Record.ReplFlags, says that the record holds the next messages of the same publish as the
 	// record before it.
 	ContinuesPublish = format.ContinuesPublish
@@ -149,24 +130,11 @@ func GapValue(count uint32) []byte { return format.GapValue(count) }
 // the data of a Round. It panics if b does not begin with a whole record.
 func PeekRecord(b []byte, r *Record) (n int) { return format.PeekRecord(b, r) }
 
-// RecordIter walks contiguous verified records, such as Round.Data or Chunk.Bytes. It borrows the bytes and allocates
-// nothing.
-//
-//	var rec wal.Record
-//	for it := wal.Records(data); it.Next(&rec); {
-//		// rec covers rec.Sequence to rec.Last()
-//	}
-type RecordIter = format.RecordIter
-
 // Records returns an iterator positioned before the first record of data.
-func Records(data []byte) RecordIter { return format.Records(data) }
+func Records(data []byte) format.RecordIter { return format.Records(data) }
 
 // ReplicaState is the persistent state of a cluster node. The zero value means that it has never been in a cluster.
 type ReplicaState = format.ReplicaState
-
-// MaxSegmentBytes bounds StoreOptions.SegmentMaxBytes, because offsets are 32 bits wide and a segment may exceed its
-// limit by one round.
-const MaxSegmentBytes = format.MaxSegmentBytes
 
 // SnapshotKind names one of the three states that a journal's owner keeps outside of the log.
 type SnapshotKind = format.SnapshotKind

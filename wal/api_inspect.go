@@ -1,10 +1,6 @@
 package wal
 
-import (
-	"io"
-
-	"github.com/mortarmq/mortarmq/wal/internal/inspect"
-)
+import "github.com/mortarmq/mortarmq/wal/internal/inspect"
 
 // The public API that is implemented in internal/inspect. Fields and methods are documented there.
 
@@ -27,9 +23,6 @@ type PaddingFound = inspect.PaddingFound
 // IndexFound is a whole segment index (MMIX).
 type IndexFound = inspect.IndexFound
 
-// IndexEntry locates one record of a segment.
-type IndexEntry = inspect.IndexEntry
-
 // KeyRunFound is one run of a key index (MMKX), which indexes a range of the segment's records.
 type KeyRunFound = inspect.KeyRunFound
 
@@ -38,9 +31,6 @@ type CheckpointFound = inspect.CheckpointFound
 
 // TableFound is one slot of a journal's checkpoint table (MMCK).
 type TableFound = inspect.TableFound
-
-// TableBegin is the first sequence of a partition that was trimmed or reset.
-type TableBegin = inspect.TableBegin
 
 // TableRow is how far one log file is durable.
 type TableRow = inspect.TableRow
@@ -72,12 +62,6 @@ var ErrUnknownFormat = inspect.ErrUnknownFormat
 // It returns read errors and the first error of visit; damage is a Finding.
 func Inspect(path string, visit func(Finding) error) error { return inspect.Inspect(path, visit) }
 
-// InspectReader is Inspect for size bytes of r. path is used in errors, and if it looks like a path in a data
-// directory, the ids and numbers in it are compared with those in the file.
-func InspectReader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
-	return inspect.InspectReader(path, r, size, visit)
-}
-
 // InspectBytes is InspectReader for a file that is in memory as a whole.
 func InspectBytes(path string, b []byte, visit func(Finding) error) error {
 	return inspect.InspectBytes(path, b, visit)
@@ -88,9 +72,6 @@ type JournalFound = inspect.JournalFound
 
 // RoundFound is a whole round of a journal file. Its records follow as RecordFound.
 type RoundFound = inspect.RoundFound
-
-// RunFound is an entry of a round whose records lie in a run file.
-type RunFound = inspect.RunFound
 
 // UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have
 // overwritten.

@@ -13,19 +13,12 @@ const (
 	// DefaultMinFiles and DefaultMaxFiles bound the number of a journal's files. A new journal has the minimum and
 	// grows on demand.
 	DefaultMinFiles = journal.DefaultMinFiles
-	DefaultMaxFiles = journal.DefaultMaxFiles
 	// DefaultMaxRoundBytes is the largest round of more than one record.
 	DefaultMaxRoundBytes = journal.DefaultMaxRoundBytes
-	// DefaultMaxInFlight is how many rounds are at the device at once. A second one was measured to gain 10 % at 1 KiB,
-	// nothing at 100 B, and to cost latency at low rates.
-	DefaultMaxInFlight = journal.DefaultMaxInFlight
 	// DefaultInlineRoundBytes is the size up to which a round is written by a blocking system call on the owner's
 	// goroutine, if no other round is in flight.
 	DefaultInlineRoundBytes = journal.DefaultInlineRoundBytes
-	// DefaultZeroBytesPerSec limits the rate at which additional journal files are zeroed while commits go on.
-	DefaultZeroBytesPerSec = journal.DefaultZeroBytesPerSec
-	// MaxJournalFiles and MaxRoundsInFlight bound the options.
-	MaxJournalFiles   = journal.MaxJournalFiles
+	// MaxRoundsInFlight bounds JournalOptions.MaxInFlight.
 	MaxRoundsInFlight = journal.MaxRoundsInFlight
 )
 
@@ -79,9 +72,4 @@ type TestRun = journal.TestRun
 // of code that consumes rounds. It panics if the pool has no memory.
 func NewTestRound(pool *ring.Pool, epoch Epoch, number RoundNumber, runs ...TestRun) *Round {
 	return journal.NewTestRound(pool, epoch, number, runs...)
-}
-
-// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics if the position is invalid.
-func NewStampedTestRound(pool *ring.Pool, epoch Epoch, number RoundNumber, position LogPosition, runs ...TestRun) *Round {
-	return journal.NewStampedTestRound(pool, epoch, number, position, runs...)
 }

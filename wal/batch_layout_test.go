@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 func TestScanner_ReadsWhatTheLogWrites(t *testing.T) {
@@ -17,7 +18,7 @@ func TestScanner_ReadsWhatTheLogWrites(t *testing.T) {
 	buf := make([]byte, 1024)
 	n := wal.PutRecord(buf, &wal.Record{Sequence: 4, TimestampMs: 70, Flags: wal.FlagRedriven, Key: []byte("k"), Value: []byte("v")})
 	n += wal.PutRecord(buf[n:], &wal.Record{Sequence: 5, TimestampMs: 80, Flags: wal.FlagBatch, ProducerID: 9, ProducerSeq: 20,
-		ReplFlags: wal.MaxReplFlags, DelayMs: 3 << 30, Value: b.Finish(nil, batch.None)})
+		ReplFlags: format.MaxReplFlags, DelayMs: 3 << 30, Value: b.Finish(nil, batch.None)})
 	want := []batch.Stored{
 		{Message: batch.Message{Key: []byte("k"), Value: []byte("v"), Size: 2}, Sequence: 4, StoredAtMs: 70, Redriven: true},
 		{Message: m, Sequence: 5, StoredAtMs: 80, ProducerID: 9, ProducerSeq: 20, DelayMs: 3 << 30, Batched: true},

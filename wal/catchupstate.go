@@ -20,7 +20,7 @@ type CatchupFile struct {
 // OpenCatchupFile opens or creates a journal's catch-up state in the data directory dir. The journal's directory must
 // exist. A corrupt file is replaced, so call ReadCatchupState first to learn of the loss, and then save a new state.
 // The file holds 8 KiB of pool until it is closed.
-func OpenCatchupFile(w Waiter, pool *ring.Pool, dir string, journal int) (*CatchupFile, error) {
+func OpenCatchupFile(w diskio.Waiter, pool *ring.Pool, dir string, journal int) (*CatchupFile, error) {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	c, err := openCatchupFile(w, pool, path, diskio.OpenSlotFile)
 	if errors.Is(err, ErrCorrupt) {
@@ -30,7 +30,7 @@ func OpenCatchupFile(w Waiter, pool *ring.Pool, dir string, journal int) (*Catch
 }
 
 func openCatchupFile(
-	w Waiter, pool *ring.Pool, path string, open func(Waiter, *ring.Pool, string, format.StateFormat, []byte) (*diskio.SlotFile, error),
+	w diskio.Waiter, pool *ring.Pool, path string, open func(diskio.Waiter, *ring.Pool, string, format.StateFormat, []byte) (*diskio.SlotFile, error),
 ) (*CatchupFile, error) {
 	var initial [format.StateUsed]byte
 	f, err := open(w, pool, path, format.CatchupFormat, initial[:])
@@ -65,11 +65,11 @@ func (c *CatchupFile) Err() error { return c.f.Err }
 func (c *CatchupFile) Idle() bool { return !c.f.Busy }
 
 // Close waits on w for the saves in progress and closes the file, without removing it.
-func (c *CatchupFile) Close(w Waiter) error { return c.f.Close(w) }
+func (c *CatchupFile) Close(w diskio.Waiter) error { return c.f.Close(w) }
 
 // RemoveCatchupFile durably removes a journal's catch-up state once its log has caught up. A missing file is not an
 // error.
-func RemoveCatchupFile(w Waiter, dir string, journal int) error {
+func RemoveCatchupFile(w diskio.Waiter, dir string, journal int) error {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	io := diskio.NewBlocking(w)
 	if _, err := io.Run(ring.Op{Kind: ring.Remove, Path: path}); err != nil && !diskio.NotExist(err) {
@@ -82,7 +82,7 @@ func RemoveCatchupFile(w Waiter, dir string, journal int) error {
 // ReadCatchupState returns the progress of an interrupted catch-up; found is false if there is none. A corrupt file
 // yields a *CorruptionError and is left in place: it is then unknown how far the log had reached before it discarded
 // rounds that other nodes may rely on.
-func ReadCatchupState(w Waiter, pool *ring.Pool, dir string, journal int) (s CatchupState, found bool, err error) {
+func ReadCatchupState(w diskio.Waiter, pool *ring.Pool, dir string, journal int) (s CatchupState, found bool, err error) {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	if _, err := diskio.NewBlocking(w).Run(ring.Op{Kind: ring.Stat, Path: path}); err != nil {
 		if diskio.NotExist(err) {

@@ -33,7 +33,7 @@ func newGateRun(at LogPoint) *gateRun {
 
 // feed gives the gate a round of the position alone.
 func (g *gateRun) feed(pool *ring.Pool, n RoundNumber, p LogPosition) error {
-	r := NewStampedTestRound(pool, 1, n, p)
+	r := journal.NewStampedTestRound(pool, 1, n, p)
 	defer r.Release()
 	return g.addRound(r)
 }

@@ -94,7 +94,7 @@ func DecodeFragment(seq Sequence, b []byte) (*Fragment, error) {
 	}
 	start := 4 + 8*int64(binary.BigEndian.Uint32(b))
 	size := int64(len(b)) - start
-	if size < format.RecordHeaderLen || size > MaxRecordLen {
+	if size < format.RecordHeaderLen || size > format.MaxRecordLen {
 		return nil, errMalformedFragment
 	}
 	f, end := &Fragment{Sequence: seq, data: slices.Clone(b[start:])}, int64(-1)

@@ -92,7 +92,7 @@ func (r *fragmentRead) planBlockReads(x *format.SegIndex) bool {
 		end = min(end, floorIndexBlock(int64(x.Entries[next].Offset)-1)+format.IndexBlock)
 	}
 	r.entry, r.bufOffset = entry, floorIndexBlock(int64(entry.Offset))
-	end = min(end, r.bufOffset+floorIndexBlock(MaxRecordLen)+3*format.IndexBlock) // padding may follow the record
+	end = min(end, r.bufOffset+floorIndexBlock(format.MaxRecordLen)+3*format.IndexBlock) // padding may follow the record
 	if end <= int64(entry.Offset) {
 		return false
 	}
@@ -124,7 +124,7 @@ func (r *fragmentRead) readBlock() {
 // fragment cuts the record out of the blocks.
 func (r *fragmentRead) fragment() *Fragment {
 	start, size := r.locateRecord()
-	if size < format.RecordHeaderLen || size > MaxRecordLen || start+size > len(r.buf) {
+	if size < format.RecordHeaderLen || size > format.MaxRecordLen || start+size > len(r.buf) {
 		return nil
 	}
 	f := &Fragment{Sequence: r.seq, data: r.buf[start : start+size]}

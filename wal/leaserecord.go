@@ -39,7 +39,7 @@ type LeaseRecord struct {
 }
 
 // OpenLeaseRecord reads the leases recorded in the data directory dir. It durably adds lease, unless that is 0.
-func OpenLeaseRecord(w Waiter, dir string, lease time.Duration) (*LeaseRecord, error) {
+func OpenLeaseRecord(w diskio.Waiter, dir string, lease time.Duration) (*LeaseRecord, error) {
 	io := diskio.NewBlocking(w)
 	listing, err := io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {

@@ -58,7 +58,7 @@ func (sv *recordScan) add(seq Sequence, place recordPlace) {
 func claimedRecordBytes(b []byte) int {
 	be := binary.BigEndian
 	n := int64(be.Uint32(b)) + format.RecordLenBias
-	if n > MaxRecordLen || n != format.RecordHeaderLen+int64(be.Uint16(b[10:]))+int64(be.Uint32(b[12:])) {
+	if n > format.MaxRecordLen || n != format.RecordHeaderLen+int64(be.Uint16(b[10:]))+int64(be.Uint32(b[12:])) {
 		return 0
 	}
 	return int(n)

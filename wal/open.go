@@ -32,7 +32,7 @@ const (
 // format or a corrupt journal or ledger, is an error and leaves the files as they are.
 //
 // disk is used for the recovery and then belongs to the store. Give the journal its own with SetDisk.
-func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, error) {
+func Open(o OpenOptions, disk diskio.Waiter, h Handler) (*Journal, *Store, *Recovery, error) {
 	begin := o.now()
 	if o.Journal.Dir == "" {
 		o.Journal.Dir = format.JournalPath(o.Store.Dir, o.Journal.ID)
@@ -69,7 +69,7 @@ func (o *OpenOptions) now() time.Duration {
 // recoverer holds the state of one call of Open.
 type recoverer struct {
 	o       OpenOptions
-	disk    Waiter
+	disk    diskio.Waiter
 	io      *diskio.Blocking
 	s       *Store
 	handler Handler
@@ -460,7 +460,7 @@ func (o *recoverer) releaseAfterFailure() {
 	s := o.s
 	o.filter.dropPendingFrom(0)
 	if s.err == nil {
-		s.err = ErrFailed // keeps new operations from starting
+		s.err = format.ErrFailed // keeps new operations from starting
 	}
 	wait := func() bool {
 		for s.opsInFlight > 0 {

@@ -53,7 +53,7 @@ func (p *partitionRecovery) emptiedAtDamage(c *segmentScanner, err error) bool {
 
 // incompleteWrite reports whether a scan failed only because the file ends inside its header or inside a record.
 func incompleteWrite(err error) bool {
-	return errors.Is(err, ErrShort) || errors.Is(err, format.ErrHeaderShort)
+	return errors.Is(err, format.ErrShort) || errors.Is(err, format.ErrHeaderShort)
 }
 
 // staleBasesFrom returns the files, found at the start and not in use, that begin at or after a sequence.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -163,7 +164,7 @@ func (f *follower) put(r logRound, runs []TestRun, shipped bool) {
 	f.written = append(f.written, r)
 	f.numbers = append(f.numbers, f.j.NextRound())
 	if shipped {
-		round := NewStampedTestRound(f.pool, 77, 99, r.pos, runs...)
+		round := journal.NewStampedTestRound(f.pool, 77, 99, r.pos, runs...)
 		f.retry(func() error { return f.j.AppendPayload(round.Payload()) })
 		round.Release()
 	} else {

@@ -49,7 +49,7 @@ type ReplicaFile struct {
 //
 // A file whose two slots are both damaged is a *CorruptionError: the node's promises are lost, and it must not go on as
 // if it had made none. The state of another node yields an *OtherNodeError.
-func OpenReplicaFile(w Waiter, pool *ring.Pool, dir string, node uint16) (*ReplicaFile, error) {
+func OpenReplicaFile(w diskio.Waiter, pool *ring.Pool, dir string, node uint16) (*ReplicaFile, error) {
 	if node == 0 {
 		return nil, errors.New("a node's id is at least 1")
 	}
@@ -94,7 +94,7 @@ func (r *ReplicaFile) Save(s ReplicaState, done func(error)) {
 }
 
 // SaveWait is like Save, but blocks until the state is durable. w must be the file's disk.
-func (r *ReplicaFile) SaveWait(w Waiter, s ReplicaState) error {
+func (r *ReplicaFile) SaveWait(w diskio.Waiter, s ReplicaState) error {
 	s.Node, s.Alone = r.state.Node, s.Alone || r.state.Alone
 	r.state = s
 	var b [format.StateUsed]byte
@@ -110,4 +110,4 @@ func (r *ReplicaFile) Err() error { return r.f.Err }
 func (r *ReplicaFile) Idle() bool { return !r.f.Busy }
 
 // Close waits on w for the saves in progress and closes the file.
-func (r *ReplicaFile) Close(w Waiter) error { return r.f.Close(w) }
+func (r *ReplicaFile) Close(w diskio.Waiter) error { return r.f.Close(w) }

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -639,7 +640,7 @@ func TestStore_GapsAreRefused(t *testing.T) {
 		if st := s.streams.get(id); st != nil {
 			next = st.nextAddedSequence
 		}
-		r := NewStampedTestRound(p.pool, 1, before.Round+1, position(1, 1, 0, 0), TestRun{Stream: id, Records: []Record{testRecord(id, next+1, 10)}})
+		r := journal.NewStampedTestRound(p.pool, 1, before.Round+1, position(1, 1, 0, 0), TestRun{Stream: id, Records: []Record{testRecord(id, next+1, 10)}})
 		if err := s.Add(r); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), errSequenceGap.Error()) {
 			t.Errorf("%v: %v", id, err)
 		}
@@ -650,7 +651,7 @@ func TestStore_GapsAreRefused(t *testing.T) {
 	// An overlap is no gap.
 	c := p.now(p0)
 	last := Sequence(len(c.values))
-	r := NewStampedTestRound(p.pool, 1, before.Round+1, position(1, 1, 0, 0),
+	r := journal.NewStampedTestRound(p.pool, 1, before.Round+1, position(1, 1, 0, 0),
 		TestRun{Stream: p0, Records: []Record{testRecord(p0, last-1, 10), testRecord(p0, last, 10), testRecord(p0, last+1, 10)}})
 	if err := s.Add(r); err != nil {
 		t.Fatal(err)

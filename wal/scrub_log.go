@@ -193,7 +193,7 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 			continue
 		}
 		switch n, err := DecodeRecord(rest, &r); {
-		case errors.Is(err, ErrShort) && to < j.end:
+		case errors.Is(err, format.ErrShort) && to < j.end:
 			j.neededBytes = int64(binary.BigEndian.Uint32(rest)) + format.RecordLenBias
 			return nil
 		case err != nil:

@@ -16,7 +16,7 @@ const lostFound = "lost+found"
 // subdirectory to. A cluster node uses it to start without untrusted files while keeping them for inspection. A mount
 // point in dir gets its own subdirectory to, and keep applies there too. An interrupted call can be repeated with the
 // same or another name. It blocks on w.
-func SetAside(w Waiter, dir, to string, keep []string) error {
+func SetAside(w diskio.Waiter, dir, to string, keep []string) error {
 	io := diskio.NewBlocking(w)
 	target := filepath.Join(dir, to)
 	if err := diskio.MakeDir(io, target); err != nil {

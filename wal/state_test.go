@@ -265,10 +265,10 @@ func TestReplicaFile_AFailureIsFinal(t *testing.T) {
 		}
 		d.Poll()
 		f.Save(ReplicaState{Promised: 9}, func(err error) { heard = append(heard, err) })
-		if len(heard) != 4 || slices.ContainsFunc(heard, func(err error) bool { return !errors.Is(err, ErrFailed) }) || f.Err() == nil {
+		if len(heard) != 4 || slices.ContainsFunc(heard, func(err error) bool { return !errors.Is(err, format.ErrFailed) }) || f.Err() == nil {
 			t.Errorf("slot %d: heard %v", slot, heard)
 		}
-		if err := f.Close(d); !errors.Is(err, ErrFailed) {
+		if err := f.Close(d); !errors.Is(err, format.ErrFailed) {
 			t.Errorf("close: %v", err)
 		}
 		again := openState(t, d, pool)

@@ -199,8 +199,8 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	if o.Journal < 0 || o.Journal > math.MaxUint16 {
 		bad("journal %d is not between 0 and %d", o.Journal, math.MaxUint16)
 	}
-	if o.SegmentMaxBytes < 2*format.SegmentHeaderLen || o.SegmentMaxBytes > MaxSegmentBytes {
-		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*format.SegmentHeaderLen, int64(MaxSegmentBytes))
+	if o.SegmentMaxBytes < 2*format.SegmentHeaderLen || o.SegmentMaxBytes > format.MaxSegmentBytes {
+		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*format.SegmentHeaderLen, int64(format.MaxSegmentBytes))
 	}
 	if o.MaxOpenFiles < maxWritebackStreams+maxConcurrentReads+maxSweepFlushes {
 		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWritebackStreams+maxConcurrentReads+maxSweepFlushes)
@@ -435,7 +435,7 @@ func (s *Store) fail(op, path string, err error) {
 	if s.err != nil {
 		return
 	}
-	s.err = &FailedError{Op: op, Path: path, Err: err}
+	s.err = &format.FailedError{Op: op, Path: path, Err: err}
 	s.log.Error("storage operation failed; committed records remain in the journal, restart to recover", logevent.StorageOperationFailed.Attr(),
 		"op", op, "path", path, "err", err)
 }

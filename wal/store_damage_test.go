@@ -497,8 +497,8 @@ func TestStore_FlushErrorIsForEver(t *testing.T) {
 			n.s.RequestSweep()
 			n.settle()
 			err := n.s.Err()
-			var failed *FailedError
-			if !errors.As(err, &failed) || !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) || failed.Path == "" {
+			var failed *format.FailedError
+			if !errors.As(err, &failed) || !errors.Is(err, format.ErrFailed) || !errors.Is(err, syscall.EIO) || failed.Path == "" {
 				t.Fatalf("error: %v", err)
 			}
 			n.publish(100, p0)

@@ -308,7 +308,7 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
-		if errors.Is(err, ErrShort) && to < c.endOffset {
+		if errors.Is(err, format.ErrShort) && to < c.endOffset {
 			if len(b) >= 4 {
 				c.size = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			}
@@ -324,7 +324,7 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 		}
 		// A record that runs past the end of the file is a torn write only if its header is plausible. A corrupt length
 		// has the same effect, but truncating there would lose the records after it.
-		if errors.Is(err, ErrShort) && len(b) >= format.RecordHeaderLen && !beginsRecord(b, c.next) {
+		if errors.Is(err, format.ErrShort) && len(b) >= format.RecordHeaderLen && !beginsRecord(b, c.next) {
 			err = format.ErrRecordLen
 		}
 		if err == nil && r.Sequence != c.next {

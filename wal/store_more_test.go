@@ -292,7 +292,7 @@ func TestStoreOptions_EveryProblemIsReported(t *testing.T) {
 			t.Errorf("%q is missing in: %v", part, err)
 		}
 	}
-	for _, size := range []int64{MaxSegmentBytes + 1, 4096} {
+	for _, size := range []int64{format.MaxSegmentBytes + 1, 4096} {
 		if _, err := newStore(StoreOptions{Dir: "d", Pool: ring.NewPool(64 << 20), SegmentMaxBytes: size}, nil); err == nil {
 			t.Errorf("segments of %d bytes were accepted", size)
 		}

@@ -564,7 +564,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 		if err != nil && t.repairSkippedRecord(b, err, to == limit) {
 			continue
 		}
-		if errors.Is(err, ErrShort) {
+		if errors.Is(err, format.ErrShort) {
 			if to == limit {
 				t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("%w before the end of what was written", err))
 				return
@@ -614,7 +614,7 @@ func decodeOnce(b []byte, r *Record, verified bool) (int, error) {
 // precede the requested ones, because no second checksum confirms the correction. Other damage is never skipped: it may
 // be a misdirected sector whose later records look valid.
 func (t *readTask) repairSkippedRecord(b []byte, err error, last bool) bool {
-	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || (errors.Is(err, ErrShort) && !last) || !format.CorrectBitFlip(b) {
+	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || (errors.Is(err, format.ErrShort) && !last) || !format.CorrectBitFlip(b) {
 		return false
 	}
 	var r Record
@@ -656,12 +656,12 @@ func (t *readTask) correctSingleBitErrors(buf []byte, from, bad, limit int64) (o
 		case err == nil:
 			off += int64(n)
 			continue
-		case errors.Is(err, ErrShort) && len(b) >= 4 && start+int64(len(buf)) < limit:
+		case errors.Is(err, format.ErrShort) && len(b) >= 4 && start+int64(len(buf)) < limit:
 			if first >= 0 {
 				t.prefix = nil // it may hold an unconfirmed correction
 			}
 			t.oversizedRecordBytes = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
-			return false, t.oversizedRecordBytes <= MaxRecordLen+2*format.IndexBlock
+			return false, t.oversizedRecordBytes <= format.MaxRecordLen+2*format.IndexBlock
 		case !format.CorrectBitFlip(b):
 			return false, false
 		}

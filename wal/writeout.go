@@ -317,7 +317,7 @@ func (wb *writeback) rollDue(st *stream) bool {
 	r := &st.runs[st.firstUnwrittenRun]
 	limit := wb.s.o.SegmentMaxBytes
 	if st.id.Kind != Messages {
-		limit = MaxSegmentBytes
+		limit = format.MaxSegmentBytes
 		if wb.s.snaps.coversLogFile(st.id.Kind, st.active.base) {
 			limit = wb.s.o.LogRollBytes
 		}

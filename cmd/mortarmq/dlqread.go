@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // letterVisitor gets a dead letter and a client of the replica group that holds it.
@@ -124,11 +125,11 @@ func checkLetterGroup(ctx context.Context, inv *invocation.Invocation, group str
 
 // redrivenLetters returns a function that reports whether the dead letter with a sequence has been redriven.
 func redrivenLetters(ctx context.Context, inv *invocation.Invocation, topic string) (func(seq uint64) bool, error) {
-	s, err := admin.New(inv).Unsettled(ctx, topic, dlq.RedriveGroup)
+	s, err := admin.New(inv).Unsettled(ctx, topic, protocol.RedriveGroup)
 	if err != nil {
 		return nil, err
 	}
-	g, ok := s.Group(topic, dlq.RedriveGroup)
+	g, ok := s.Group(topic, protocol.RedriveGroup)
 	if !ok || len(g.Partitions) != 1 {
 		return func(uint64) bool { return false }, nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // redriveRow is the result of dlq redrive.
@@ -185,11 +186,11 @@ func openLetters(ctx context.Context, inv *invocation.Invocation, group, topic s
 	if err != nil || last == 0 {
 		return 0, 0, err
 	}
-	s, err := admin.New(inv).Stats(ctx, topic, dlq.RedriveGroup)
+	s, err := admin.New(inv).Stats(ctx, topic, protocol.RedriveGroup)
 	if err != nil {
 		return 0, 0, err
 	}
-	if g, ok := s.Group(topic, dlq.RedriveGroup); ok {
+	if g, ok := s.Group(topic, protocol.RedriveGroup); ok {
 		return last, min(last-first+1, g.InFlight+g.Waiting), nil
 	}
 	return last, last - first + 1, nil

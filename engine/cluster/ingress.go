@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -16,7 +15,7 @@ type NodeIngress struct {
 	currentEngine  *engine.Engine
 	engineIngress  *engine.Ingress
 	errFrameBuffer []byte
-	clientsToFlush []coord.Client
+	clientsToFlush []port.Client
 }
 
 // NewIngress returns the entry point for the requests of one event loop; see Engine.NewIngress.
@@ -45,7 +44,7 @@ func (i *NodeIngress) switchEngine(e *engine.Engine) *engine.Ingress {
 	return i.engineIngress
 }
 
-func (i *NodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op) {
+func (i *NodeIngress) refuseNotLeader(c port.Client, req uint64, op protocol.Op) {
 	leader := i.node.leaderHint()
 	if i.node.Sidelined() && i.node.isFrozen() {
 		leader = nil // the hint is stale, and may name this node
@@ -59,7 +58,7 @@ func (i *NodeIngress) refuseNotLeader(c coord.Client, req uint64, op protocol.Op
 }
 
 // Publish takes a PUB, see Ingress.Publish.
-func (i *NodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (i *NodeIngress) Publish(c port.Client, req uint64, p *protocol.Pub) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.Publish(c, req, p)
 		return
@@ -68,7 +67,7 @@ func (i *NodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 }
 
 // PublishOwned takes a PUB, see Ingress.PublishOwned.
-func (i *NodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+func (i *NodeIngress) PublishOwned(c port.Client, req uint64, p *protocol.Pub, own port.Releaser) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.PublishOwned(c, req, p, own)
 		return
@@ -78,7 +77,7 @@ func (i *NodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 }
 
 // PublishBatch takes a PUB_BATCH, see Ingress.PublishBatch.
-func (i *NodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+func (i *NodeIngress) PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.PublishBatch(c, req, p, own)
 		return
@@ -97,7 +96,7 @@ func (i *NodeIngress) Backdate(waited time.Duration) {
 }
 
 // Request takes any other request, see Ingress.Request.
-func (i *NodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+func (i *NodeIngress) Request(c port.Client, req uint64, op protocol.Op, payload []byte) {
 	if i.node.Sidelined() {
 		i.refuseNotLeader(c, req, op)
 		return
@@ -121,7 +120,7 @@ func (i *NodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 }
 
 // Interrupt ends c's waiting PULLs, see Ingress.Interrupt.
-func (i *NodeIngress) Interrupt(c coord.Client) {
+func (i *NodeIngress) Interrupt(c port.Client) {
 	if in := i.servingEngineIngress(); in != nil {
 		in.Interrupt(c)
 	}
@@ -148,7 +147,7 @@ func (i *NodeIngress) Flush() (lend bool) {
 }
 
 // ClientClosed tells the node that a connection is gone; see Engine.ClientClosed.
-func (n *Node) ClientClosed(c coord.Client) {
+func (n *Node) ClientClosed(c port.Client) {
 	n.nomineeHeldRequests.dropClient(c)
 	if e := n.engine.Load(); e != nil {
 		e.ClientClosed(c)
@@ -156,7 +155,7 @@ func (n *Node) ClientClosed(c coord.Client) {
 }
 
 // ClientWritable tells the node that a connection can take more output; see Engine.ClientWritable.
-func (n *Node) ClientWritable(c coord.Client) {
+func (n *Node) ClientWritable(c port.Client) {
 	if e := n.engine.Load(); e != nil {
 		e.ClientWritable(c)
 	}

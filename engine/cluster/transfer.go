@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -34,7 +33,7 @@ const (
 type leaderTransfer struct {
 	target    replica.NodeID // 0 if no transfer is in progress
 	epoch     replica.Epoch
-	client    coord.Client
+	client    port.Client
 	requestID uint64
 	deadline  time.Duration
 	// awaitingPrepareTransfer is set while the transfer waits for NodeOptions.PrepareTransfer to succeed. The target's
@@ -64,7 +63,7 @@ func (n *Node) redirectTo(target *nodeClientAddress) {
 }
 
 // queueLeaderTransferRequest takes a TRANSFER request. Any goroutine may call it.
-func (n *Node) queueLeaderTransferRequest(c coord.Client, req uint64, payload []byte) {
+func (n *Node) queueLeaderTransferRequest(c port.Client, req uint64, payload []byte) {
 	var m protocol.Transfer
 	if err := m.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpTransfer, err.Error()))
@@ -76,7 +75,7 @@ func (n *Node) queueLeaderTransferRequest(c coord.Client, req uint64, payload []
 	}
 }
 
-func (n *Node) beginLeaderTransfer(c coord.Client, req uint64, nodeID uint16) {
+func (n *Node) beginLeaderTransfer(c port.Client, req uint64, nodeID uint16) {
 	t, to := &n.leaderTransfer, replica.NodeID(nodeID)+1
 	_, epoch := n.stateMachine.Leader()
 	switch {
@@ -194,12 +193,12 @@ func (n *Node) nomineeNotReadyRefusal(why error) *port.Refusal {
 			n.nameOf(n.leaderTransfer.target), why, n.nameOf(n.opts.Self)))
 }
 
-func confirmLeaderTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
+func confirmLeaderTransfer(c port.Client, req uint64, result protocol.TransferResult) {
 	c.Complete(req, result.AppendOK(nil))
 	c.Flush()
 }
 
-func refuseLeaderTransfer(c coord.Client, req uint64, f *port.Refusal) {
+func refuseLeaderTransfer(c port.Client, req uint64, f *port.Refusal) {
 	c.Complete(req, protocol.AppendErr(nil, f.Code, protocol.OpTransfer, f.Text))
 	c.Flush()
 }
@@ -213,7 +212,7 @@ type nomineeHeldRequests struct {
 }
 
 type nomineeHeldRequest struct {
-	client    coord.Client
+	client    port.Client
 	requestID uint64
 	op        protocol.Op
 	payload   []byte
@@ -231,7 +230,7 @@ func canHoldRequest(op protocol.Op, payload []byte) bool {
 
 // tryHold holds a copy of the request if this node is a nominee and the request may wait. It reports whether it did.
 // payload is borrowed.
-func (q *nomineeHeldRequests) tryHold(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
+func (q *nomineeHeldRequests) tryHold(c port.Client, req uint64, op protocol.Op, payload []byte) bool {
 	if !q.holding.Load() || !canHoldRequest(op, payload) {
 		return false
 	}
@@ -266,7 +265,7 @@ func (q *nomineeHeldRequests) setHolding(n *Node, on bool) {
 }
 
 // dropClient forgets the requests of a closed connection.
-func (q *nomineeHeldRequests) dropClient(c coord.Client) {
+func (q *nomineeHeldRequests) dropClient(c port.Client) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.requests = slices.DeleteFunc(q.requests, func(r nomineeHeldRequest) bool { return r.client == c })

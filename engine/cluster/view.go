@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -38,7 +38,7 @@ func (n *Node) Handshake() protocol.ConnectResult {
 }
 
 // TopicByID is Engine.TopicByID for a cluster node, whatever its role.
-func (n *Node) TopicByID(id uint16) (*coord.Topic, bool) {
+func (n *Node) TopicByID(id uint16) (*port.Topic, bool) {
 	if e := n.engine.Load(); e != nil {
 		return e.TopicByID(id)
 	}

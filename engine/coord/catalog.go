@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,7 +20,7 @@ type catalog struct {
 	nodeStatus     *nodeStatus
 	meta           *metadata.State
 	metaLog        *metaLog
-	store          Store
+	store          port.Store
 	loopPauser     *loopPauser
 	sessions       *sessions
 	changes        *topicChanges

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
@@ -117,7 +116,7 @@ func (c *compaction) tick() (next time.Duration, due bool) {
 // cleanUpQuarantinedTopics works toward ending the quarantine of the hidden topics, which store parcels. It moves their
 // intact parcels out of the quarantined files, and trims those files. It reports whether any hidden topic exists.
 func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
-	for _, name := range []string{compact.ParcelTopic, delivery.TimerTopic} {
+	for _, name := range []string{port.CompactedTopic, port.TimerTopic} {
 		t := c.meta.TopicByName(name)
 		if t == nil {
 			continue
@@ -127,7 +126,7 @@ func (c *compaction) cleanUpQuarantinedTopics() (exists bool) {
 		switch {
 		case !c.loopPauser.service.HasTrimmableQuarantine(t.ID) || c.retention.inFlightTrimCounts[t.ID] > 0 ||
 			c.nodeStatus.checkWritable() != nil:
-		case name == compact.ParcelTopic:
+		case name == port.CompactedTopic:
 			loops := c.loopPauser.ensurePaused().Compaction()
 			loops.UseParcelTopic(t.ID)
 			loops.ForgetDeletedTopics()
@@ -150,8 +149,8 @@ func (c *compaction) runCheckIfDue() (next time.Duration, due bool) {
 	return c.nextCheckAt, c.registryWithoutCompaction != c.topics.Registry()
 }
 
-// checkAllTopics starts the compaction passes that are due, publishes the stalls, and trims compact.ParcelTopic. If a
-// compacted topic needs compact.ParcelTopic and it does not exist yet, checkAllTopics only creates it.
+// checkAllTopics starts the compaction passes that are due, publishes the stalls, and trims port.CompactedTopic. If a
+// compacted topic needs port.CompactedTopic and it does not exist yet, checkAllTopics only creates it.
 func (c *compaction) checkAllTopics() {
 	var compacted []*metadata.Topic
 	for _, t := range c.meta.Topics() {
@@ -161,7 +160,7 @@ func (c *compaction) checkAllTopics() {
 			c.logIgnoredCleanupPolicy(t)
 		}
 	}
-	parcelTopic := c.meta.TopicByName(compact.ParcelTopic)
+	parcelTopic := c.meta.TopicByName(port.CompactedTopic)
 	switch {
 	case parcelTopic != nil:
 	case len(compacted) == 0:
@@ -192,7 +191,7 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 		return
 	}
 	c.creatingParcelTopic = true
-	c.ensureSystemTopic(compact.ParcelTopic, uint16(c.journalCount), func(_ uint16, err error) {
+	c.ensureSystemTopic(port.CompactedTopic, uint16(c.journalCount), func(_ uint16, err error) {
 		c.creatingParcelTopic = false
 		if err == nil {
 			c.nextCheckAt = 0

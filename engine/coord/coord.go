@@ -101,10 +101,10 @@ type Options struct {
 	FollowClockSteps bool
 	// Sleeper is what Run's goroutine sleeps on; the default uses a channel. A caller that supplies a Sleeper closes it
 	// after Run has returned.
-	Sleeper Sleeper
+	Sleeper port.Sleeper
 	// LoopSleepers, if set, has one Sleeper for each journal, and makes Run start a goroutine for each delivery loop.
 	// Log and Store must then be safe for concurrent use. If it is nil, the loops run on the coordinator's goroutine.
-	LoopSleepers []Sleeper
+	LoopSleepers []port.Sleeper
 	// LoopStarted, if set, is called on each delivery loop's goroutine before the loop runs.
 	LoopStarted func(journal int)
 	// Latency, if set, receives the timing of deliveries.
@@ -171,7 +171,7 @@ func setDefault[T comparable](v *T, def T) {
 type Coordinator struct {
 	opts   Options
 	layout port.LoopLayout
-	store  Store
+	store  port.Store
 
 	// Any goroutine may use the fields in this block.
 	topics            *port.RegistryHolder
@@ -220,7 +220,7 @@ type Coordinator struct {
 }
 
 // New returns a coordinator for a broker with the given number of journals, before recovery.
-func New(opts Options, log Log, store Store, place Placement, journals int) *Coordinator {
+func New(opts Options, log port.Log, store port.Store, place port.Placement, journals int) *Coordinator {
 	opts.setDefaults()
 	c := &Coordinator{
 		opts: opts, layout: port.LoopLayout{JournalCount: journals, JournalOf: place}, store: store,
@@ -241,7 +241,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 
 // newParts creates the coordinator's components in dependency order, so that each refers only to earlier ones. The few
 // references to later components, such as membership.expireGroup, are set afterwards.
-func (c *Coordinator) newParts(journals Log) {
+func (c *Coordinator) newParts(journals port.Log) {
 	opts, status, meta, loops, place, post :=
 		&c.opts, c.nodeStatus, c.meta, c.pauser, c.layout.JournalOf, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deletingTopicIDs: map[uint16]bool{}}
@@ -344,9 +344,9 @@ func (c *Coordinator) proposedCounts() metadata.Counts {
 // ReleaseHeadroom returns the coordinator's part of Options.Headroom. Call it once no turn can follow.
 func (c *Coordinator) ReleaseHeadroom() { c.admission.release() }
 
-func (c *Coordinator) createLoops(log Log) {
+func (c *Coordinator) createLoops(log port.Log) {
 	o := &c.opts
-	sleepers := make([]Sleeper, c.layout.JournalCount)
+	sleepers := make([]port.Sleeper, c.layout.JournalCount)
 	for j := range sleepers {
 		if sleepers[j] = o.Sleeper; o.LoopSleepers != nil {
 			sleepers[j] = o.LoopSleepers[j]
@@ -371,7 +371,7 @@ func (c *Coordinator) createLoops(log Log) {
 }
 
 // Registry returns the current snapshot of the topics. Any goroutine may call it.
-func (c *Coordinator) Registry() *Registry { return c.topics.Registry() }
+func (c *Coordinator) Registry() *port.Registry { return c.topics.Registry() }
 
 // Trouble returns why this node cannot deliver or lead until it is restarted, or "". Any goroutine may call it.
 func (c *Coordinator) Trouble() string {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -23,7 +24,7 @@ type Cut struct {
 	Metadata     []byte // a snapshot of the metadata, without the write fence
 	Ledgers      []CutLedger
 	LastTopic    uint16 // the highest topic id that was ever used
-	Topics       []*Topic
+	Topics       []*port.Topic
 	Partitions   []CutPartition
 }
 
@@ -36,7 +37,7 @@ type CutLedger struct {
 
 // CutPartition is one partition in a Cut. Its messages have the sequences from First up to, but excluding, Next.
 type CutPartition struct {
-	Topic       *Topic
+	Topic       *port.Topic
 	Partition   uint16
 	First, Next uint64
 }

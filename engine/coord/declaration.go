@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -84,7 +85,9 @@ func (d *declareRequest) validateName() error {
 
 // client returns the client that sent the request. It returns nil if the broker made the request itself, or if the
 // request already has a response.
-func (d *declareRequest) client() Client { return d.sessions.parkedRequests[d.parkedRequestKey].client }
+func (d *declareRequest) client() port.Client {
+	return d.sessions.parkedRequests[d.parkedRequestKey].client
+}
 
 // needsResponse reports whether the request still needs a response. It may already have been refused, for example by
 // Coordinator.Freeze.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -34,7 +35,7 @@ type unconfirmedTrims struct {
 	opts       *Options
 	nodeStatus *nodeStatus
 	meta       *metadata.State
-	journalOf  Placement
+	journalOf  port.Placement
 
 	byTopic        map[uint16][]unconfirmedTrim // oldest first, at most one for each journal and one for parcels
 	lastTrimNumber uint64                       // the number of the newest trim

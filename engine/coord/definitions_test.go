@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -88,7 +89,7 @@ func (c *frameClient) Complete(_ uint64, frame []byte) { c.frame = slices.Clone(
 
 func (b *shareBench) ShareDefinition(_ context.Context, m protocol.Definition) ([]byte, error) {
 	crash := b.before != nil && b.before(&m)
-	c, batch := &frameClient{stubClient: b.client()}, GetBatch()
+	c, batch := &frameClient{stubClient: b.client()}, port.GetBatch()
 	batch.Add(c, 1, protocol.OpDefinition, m.AppendFrame(nil)[protocol.HeaderSize:])
 	b.c.Submit(batch)
 	b.c.runTurn()

@@ -55,7 +55,7 @@ func (c *Coordinator) applyRoundAsLeader(journal int, r *wal.Round) {
 	r.Release()
 }
 
-func (c *Coordinator) handleBatch(b *Batch) {
+func (c *Coordinator) handleBatch(b *port.Batch) {
 	for i := range b.Requests {
 		c.pauser.noteProgress()
 		r := &b.Requests[i]
@@ -85,7 +85,7 @@ func (c *Coordinator) handleBatch(b *Batch) {
 
 // handleRequest serves a request on the leader, or returns the error to respond with. payload is valid only during the
 // call.
-func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
+func (c *Coordinator) handleRequest(r *port.Request, payload []byte) error {
 	c.sessions.getOrCreate(r.Client)
 	switch from := pendingRequestOf(r); r.Op {
 	case protocol.OpDeclare:
@@ -125,7 +125,7 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	return nil
 }
 
-func (c *Coordinator) handleClientClosed(client Client) {
+func (c *Coordinator) handleClientClosed(client port.Client) {
 	ss := c.sessions.lookup(client)
 	if ss == nil {
 		return

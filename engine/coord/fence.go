@@ -4,12 +4,9 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/waits"
 )
-
-// FencedText is the error text that writers get after a final backup has fenced the broker.
-const FencedText = port.FencedText
 
 // writeFence is a leader's copy of the write fence that is stored in the metadata. A fenced broker is frozen (see
 // Coordinator.Freeze) and refuses publishes, like a leader without a quorum. Clients, including those of earlier
@@ -21,7 +18,7 @@ type writeFence struct {
 // frozenReason returns why the fence freezes the coordinator, or "".
 func (f *writeFence) frozenReason() string {
 	if f.enabled.Load() {
-		return FencedText
+		return waits.FencedText
 	}
 	return ""
 }

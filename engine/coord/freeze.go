@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -38,7 +39,7 @@ func (c *Coordinator) refreeze() { c.freeze(c.explicitFreezeReason) }
 
 var (
 	belowOldestLevelRefusal = port.NewRefusal(protocol.CodeReadOnlyDegraded, belowOldestLevelText)
-	fencedRefusal           = port.NewRefusal(protocol.CodeReadOnlyDegraded, FencedText)
+	fencedRefusal           = port.NewRefusal(protocol.CodeReadOnlyDegraded, waits.FencedText)
 )
 
 // PublishRefusal returns why the metadata forbids all publishes, or nil. Any goroutine may call it.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -208,7 +209,7 @@ func TestDeclare_PipelinedChangesOfOneNameDoNotQueueAgainAndAgain(t *testing.T) 
 	}
 	b, c := withTopic(t, 1)
 	requests := func(first []byte, second []byte) {
-		batch := GetBatch()
+		batch := port.GetBatch()
 		from := c.next + 1
 		for i := range n {
 			frame := first

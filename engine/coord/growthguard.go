@@ -23,7 +23,7 @@ const (
 type growthGuard struct {
 	nodeStatus        *nodeStatus
 	loopPauser        *loopPauser
-	journals          Log
+	journals          port.Log
 	postToCoordinator func(func())
 	quietWatches      map[uint16]quietWatch // by topic id
 }

@@ -16,12 +16,12 @@ func (c *Coordinator) NewRouter() *port.Router { return port.NewRouter(c.layout,
 
 // Submit routes a batch of requests and takes ownership of it. If runInline is true, the batch is small and nobody was
 // woken for it, so the caller must call Lend soon.
-func (c *Coordinator) Submit(b *Batch) (runInline bool) {
+func (c *Coordinator) Submit(b *port.Batch) (runInline bool) {
 	router := c.NewRouter()
 	for _, r := range b.Requests {
 		router.Add(r.Client, r.Req, r.Op, b.Payload(&r))
 	}
-	PutBatch(b)
+	port.RecycleBatch(b)
 	return router.Submit()
 }
 
@@ -40,7 +40,7 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 }
 
 // Interrupt ends a client's waiting PULLs, because another request arrived after them. Submit earlier requests first.
-func (c *Coordinator) Interrupt(client Client) {
+func (c *Coordinator) Interrupt(client port.Client) {
 	if c.mailbox.HoldsBarrier() {
 		c.mailbox.postBarrier(event{kind: evInterruptPulls, client: client})
 		return
@@ -68,13 +68,15 @@ func (c *Coordinator) Written(journal int, n wal.RoundNumber) {
 func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMemory() }
 
 // Writable tells the coordinator that a client's unsent bytes have fallen below OutboundPause, so delivery may resume.
-func (c *Coordinator) Writable(client Client) { c.loops.HomeLoopOf(client).OnClientWritable(client) }
+func (c *Coordinator) Writable(client port.Client) {
+	c.loops.HomeLoopOf(client).OnClientWritable(client)
+}
 
 // ReadDone hands the result of a finished disk read to the coordinator.
 func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.postReadResult(req) }
 
 // Closed tells the coordinator that a connection has closed. No request of that client may be submitted afterwards.
-func (c *Coordinator) Closed(client Client) {
+func (c *Coordinator) Closed(client port.Client) {
 	c.mailbox.queue.Push(event{kind: evClientClosed, client: client})
 }
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/invariant/invarianttest"
@@ -21,7 +21,7 @@ func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.Oldest)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
-	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})
+	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: port.CompactedTopic})
 	h.move(trim.Request{FirstToKeep: 40})
 	h.put(1, func(c *ledger.Changes, _ trim.Key) {
 		const parcelTable, lastAt, weightAt, recordAt = 7, 8, 24, 52

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -84,7 +85,7 @@ func TestLevelBarrier_AFenceNeitherBlocksItNorEndsWithIt(t *testing.T) {
 		t.Errorf("ready %t at level %d", *ready, level)
 	}
 	b.want("a new topic", b.do(b.client(), declare("new", 1, 0)), "ERR 0x2003 writes are fenced")
-	if refusal := b.c.PublishRefusal(); refusal == nil || refusal.Text != FencedText {
+	if refusal := b.c.PublishRefusal(); refusal == nil || refusal.Text != waits.FencedText {
 		t.Errorf("publishes get %v", refusal)
 	}
 }

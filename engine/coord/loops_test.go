@@ -67,7 +67,7 @@ func (w *twoLoops) queueMessages(partitions ...uint16) {
 }
 
 func (w *twoLoops) queue(frames ...[]byte) (last uint64) {
-	b := GetBatch()
+	b := port.GetBatch()
 	for _, f := range frames {
 		w.cl.next++
 		b.Add(w.cl, w.cl.next, protocol.Op(f[protocol.HeaderSize-1]), f[protocol.HeaderSize:])

@@ -43,10 +43,10 @@ type event struct {
 	kind         eventKind
 	isBarrier    bool // the event is counted in mailbox.queuedBarrierCount
 	journal      int
-	batch        *Batch
+	batch        *port.Batch
 	round        *wal.Round
 	finishedRead *wal.ReadRequest
-	client       Client
+	client       port.Client
 	reason       string
 	proposalID   uint64
 	callback     func()
@@ -85,12 +85,12 @@ func (m *mailbox) postReadResult(req *wal.ReadRequest) {
 
 func (m *mailbox) HoldsBarrier() bool { return m.queuedBarrierCount.Load() > 0 }
 
-func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
+func (m *mailbox) ToLoop(journal int, b *port.Batch) bool { return m.loops[journal].Submit(b) }
 
 // ToCoordinator queues a batch for the coordinator, and reports whether the caller should run the coordinator's turn on
 // its own thread. It always reports false for a barrier, because the caller's thread would have to wait for the
 // delivery loops to pause.
-func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
+func (m *mailbox) ToCoordinator(b *port.Batch, barrier bool) bool {
 	if barrier {
 		m.queuedBarrierCount.Add(1)
 	}

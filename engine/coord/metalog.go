@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -20,8 +21,8 @@ type metaLog struct {
 	opts       *Options
 	nodeStatus *nodeStatus
 	meta       *metadata.State
-	journals   Log
-	store      Store
+	journals   port.Log
+	store      port.Store
 	topics     *port.RegistryHolder
 
 	lastProposalID   uint64
@@ -72,7 +73,7 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	passesFence := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
 	opensBarrier := m.Type() == metadata.TypeFeatureLevel && l.meta.FeatureLevel() < uint16(feature.Oldest)
-	exempt := opensBarrier || (passesFence && l.nodeStatus.frozenReason == FencedText)
+	exempt := opensBarrier || (passesFence && l.nodeStatus.frozenReason == waits.FencedText)
 	if exempt && l.nodeStatus.logFailure == "" {
 		return l.nodeStatus.checkReadable()
 	}

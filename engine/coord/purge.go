@@ -21,7 +21,7 @@ type purger struct {
 	loopPauser        *loopPauser
 	changes           *topicChanges
 	retention         *retention
-	journals          Log
+	journals          port.Log
 	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 }
 

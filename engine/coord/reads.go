@@ -26,7 +26,7 @@ type readHandler struct {
 var errUnknownOnThisNode = fmt.Errorf("%s: %w", delivery.TopicUnknownHereText, protocol.CodeCatchupRequired)
 
 // handle serves a read, or returns the error to respond with.
-func (r *readHandler) handle(req *Request, payload []byte) error {
+func (r *readHandler) handle(req *port.Request, payload []byte) error {
 	switch from := pendingRequestOf(req); req.Op {
 	case protocol.OpDeclare:
 		return r.handleLocate(from, payload)

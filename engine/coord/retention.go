@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/delivery"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -31,7 +31,7 @@ type retention struct {
 	nodeStatus        *nodeStatus
 	meta              *metadata.State
 	trimWriter        *trimWriter
-	store             Store
+	store             port.Store
 	loopPauser        *loopPauser
 	topicChanges      *topicChanges
 	topicIDs          *topicIDs
@@ -78,7 +78,7 @@ func (r *retention) forgetTopic(topic uint16) {
 func (r *retention) tick() (next time.Duration, due bool) {
 	now := r.nodeStatus.leaseNow
 	switch {
-	case r.meta.Limited() == 0 && r.meta.TopicByName(delivery.TimerTopic) == nil:
+	case r.meta.Limited() == 0 && r.meta.TopicByName(port.TimerTopic) == nil:
 		r.reportRetentionBlockers()
 		return 0, false
 	case r.nodeStatus.checkWritable() != nil:
@@ -102,7 +102,7 @@ func (r *retention) startCheck() {
 		}
 	}
 	// Trim the timer store's hidden topic, so that it keeps only the parcels that are still needed.
-	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.inFlightTrimCounts[t.ID] == 0 {
+	if t := r.meta.TopicByName(port.TimerTopic); t != nil && r.inFlightTrimCounts[t.ID] == 0 {
 		r.proposeTrim(t, r.loopPauser.ensurePaused().ReclaimParcels())
 	}
 	if r.pendingScanCount == 0 {

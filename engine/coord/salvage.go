@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -68,9 +69,9 @@ func (c *Coordinator) Salvageable(topic, partition uint16) bool {
 // parcelTopicOf returns the name of the hidden topic that has a topic's parcels.
 func parcelTopicOf(t *metadata.Topic) string {
 	if t.Settings.Compacted() {
-		return compact.ParcelTopic
+		return port.CompactedTopic
 	}
-	return delivery.TimerTopic
+	return port.TimerTopic
 }
 
 // salvageJournal finds the partitions of a journal that have lost a parcel which readers need. If possible, such a
@@ -171,10 +172,10 @@ func (v *parcelSalvage) recordLoss(t *metadata.Topic, partition uint16, end wal.
 // end. It returns false while the metadata lacks the timer store's hidden topic.
 func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
 	l := v.trims
-	if l.meta.TopicByName(delivery.TimerTopic) == nil {
+	if l.meta.TopicByName(port.TimerTopic) == nil {
 		return false
 	}
-	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(k.Topic, k.Partition), delivery.TimerTopic) {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(k.Topic, k.Partition), port.TimerTopic) {
 		if parcelSourcePartition(row) == k && row.Last < end {
 			return true
 		}

@@ -23,25 +23,25 @@ type sessions struct {
 
 // session is the state of one connection.
 type session struct {
-	client     Client
+	client     port.Client
 	subs       []*subscription // by subscription id - 1; a free slot is nil
 	needsFlush bool            // the session is in sessions.unflushed
 }
 
 // pendingRequest identifies a request that needs a response, and the client that sent it.
 type pendingRequest struct {
-	client    Client
+	client    port.Client
 	requestID uint64
 	op        protocol.Op
 	sub       *subscription // set for a SUB that has reached its group's state machine
 }
 
-func pendingRequestOf(r *Request) pendingRequest {
+func pendingRequestOf(r *port.Request) pendingRequest {
 	return pendingRequest{client: r.Client, requestID: r.Req, op: r.Op}
 }
 
 // getOrCreate returns a client's session, which it creates if necessary.
-func (s *sessions) getOrCreate(client Client) *session {
+func (s *sessions) getOrCreate(client port.Client) *session {
 	if ss := s.lookup(client); ss != nil {
 		return ss
 	}
@@ -51,7 +51,7 @@ func (s *sessions) getOrCreate(client Client) *session {
 }
 
 // lookup returns a client's session, or nil.
-func (s *sessions) lookup(client Client) *session {
+func (s *sessions) lookup(client port.Client) *session {
 	if s.cachedSession != nil && s.cachedSession.client == client {
 		return s.cachedSession
 	}
@@ -62,7 +62,7 @@ func (s *sessions) lookup(client Client) *session {
 	return ss
 }
 
-func (s *sessions) remove(client Client) {
+func (s *sessions) remove(client port.Client) {
 	delete(s.byID, client.ID())
 	s.cachedSession = nil
 }
@@ -99,7 +99,7 @@ func (s *sessions) respond(to pendingRequest, frame []byte) {
 	s.flushLater(to.client)
 }
 
-func (s *sessions) push(client Client, frame []byte) {
+func (s *sessions) push(client port.Client, frame []byte) {
 	s.frameScratch = frame
 	client.Push(frame)
 	s.flushLater(client)
@@ -132,7 +132,7 @@ func (s *sessions) refuse(to pendingRequest, err error) {
 
 // flushLater schedules a flush of the client's connection for the end of the turn. Call it after every Client.Complete
 // and Client.Push.
-func (s *sessions) flushLater(client Client) {
+func (s *sessions) flushLater(client port.Client) {
 	if ss := s.lookup(client); ss == nil {
 		client.Flush()
 	} else if !ss.needsFlush {

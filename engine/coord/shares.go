@@ -26,7 +26,7 @@ type GroupCreator interface {
 
 // checkAccess returns an error if the named topic is a spread topic that the client may not use here; see
 // port.CheckPlacementAccess.
-func (s *spreadTopicRules) checkAccess(name string, client Client) error {
+func (s *spreadTopicRules) checkAccess(name string, client port.Client) error {
 	return port.CheckPlacementAccess(s.meta.Routes().Find(name), client)
 }
 
@@ -46,7 +46,7 @@ func (s *spreadTopicRules) checkDeclaration(d *declareRequest) error {
 
 // RefuseShare responds with an error, and returns true, if t is a placement of a spread topic and the client may not
 // use it for op. Any goroutine may call it.
-func (c *Coordinator) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
+func (c *Coordinator) RefuseShare(t *port.Topic, client port.Client, req uint64, op protocol.Op) bool {
 	return c.topics.RefuseIfPlacementForbids(t, client, req, op)
 }
 
@@ -99,7 +99,7 @@ func (s *spreadTopicRules) checkGroupDeletion(t *metadata.Topic, g *metadata.Gro
 // grantCreatorRights treats a client as the creator of an existing group, because the controller may have copied the
 // new group here before the client's own request to create it arrived. It does so only if the topic's definition is a
 // copy and no member has ever joined the group.
-func (s *spreadTopicRules) grantCreatorRights(client Client, t *metadata.Topic, group string) {
+func (s *spreadTopicRules) grantCreatorRights(client port.Client, t *metadata.Topic, group string) {
 	creator, ok := client.(GroupCreator)
 	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.copiesDefinition(t) {
 		creator.CreatedGroup(t.Name, group)

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -169,7 +170,7 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	case !h.machine.Settled():
 		gs.State = "rebalancing"
 	}
-	clients := make(map[uint64]Client, len(h.subs))
+	clients := make(map[uint64]port.Client, len(h.subs))
 	for _, s := range h.subs {
 		clients[s.Member] = s.client
 	}
@@ -181,7 +182,7 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 		ms.Connected = m.Connected
 		if m.Connected && clients[m.ID] != nil {
 			ms.Addr = clients[m.ID].Addr()
-			if named, ok := clients[m.ID].(NamedClient); ok {
+			if named, ok := clients[m.ID].(port.NamedClient); ok {
 				ms.Client, ms.User = named.Names()
 			}
 		}

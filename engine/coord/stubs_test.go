@@ -38,7 +38,7 @@ type stubClient struct {
 }
 
 // request returns a batch that holds the client's next request.
-func (c *stubClient) request(op protocol.Op, payload []byte) *Batch {
+func (c *stubClient) request(op protocol.Op, payload []byte) *port.Batch {
 	c.next++
 	var m protocol.Declare
 	if op == protocol.OpDeclare && m.Decode(payload) == nil {
@@ -47,7 +47,7 @@ func (c *stubClient) request(op protocol.Op, payload []byte) *Batch {
 		}
 		c.declareFlags[c.next] = m.Flags
 	}
-	batch := GetBatch()
+	batch := port.GetBatch()
 	batch.Add(c, c.next, op, payload)
 	return batch
 }
@@ -92,8 +92,8 @@ func (c *stubClient) Push(frames []byte) {
 	}
 }
 
-func (c *stubClient) PushOwned(frames []byte, owner Releaser) { c.Push(frames); owner.Release() }
-func (c *stubClient) PushValue(head, value []byte, owner Releaser) {
+func (c *stubClient) PushOwned(frames []byte, owner port.Releaser) { c.Push(frames); owner.Release() }
+func (c *stubClient) PushValue(head, value []byte, owner port.Releaser) {
 	c.Push(append(head[:len(head):len(head)], value...))
 	owner.Release()
 }
@@ -244,7 +244,7 @@ func (s *stubStore) Trim(topic, partition uint16, first wal.Sequence) {
 }
 
 // swappedStore lets a test replace the store of a running coordinator.
-type swappedStore struct{ Store }
+type swappedStore struct{ port.Store }
 
 // stubDelivery records the calls of the coordinator.
 type stubDelivery struct {

@@ -17,7 +17,7 @@ type subscription struct {
 	// The delivery loops also read the embedded Subscription once the SUB has succeeded. From then on the coordinator
 	// may change it only while they are paused.
 	delivery.Subscription
-	client              Client
+	client              port.Client
 	uniqueID            uint64               // identifies the subscription to the group's machine; never reused
 	requestID           uint64               // the id of the SUB request, until that has a response
 	rejoinMemberID      uint64               // the member id to resume with REJOIN, or 0
@@ -34,7 +34,7 @@ func (s *subscription) pendingRequest() pendingRequest {
 
 // findAndTouchSub returns the established subscription with the given id, or nil. It records activity on the
 // subscription, which postpones the member's session timeout. The subscription may have ended.
-func (m *membership) findAndTouchSub(client Client, id uint16) *subscription {
+func (m *membership) findAndTouchSub(client port.Client, id uint16) *subscription {
 	ss := m.sessions.lookup(client)
 	if ss == nil || id == 0 || int(id) > len(ss.subs) {
 		return nil

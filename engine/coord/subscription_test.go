@@ -379,17 +379,17 @@ func TestGroup_HalfAcceptedBatchStopsMetadata(t *testing.T) {
 
 func TestSubmit_BeyondTheBoundGetsBackpressure(t *testing.T) {
 	b, c := withTopic(t, 1)
-	big := GetBatch()
+	big := port.GetBatch()
 	for i := range port.MaxQueuedRequests {
 		big.Add(c, uint64(1000+i), protocol.OpDeclare, nil)
 	}
 	b.c.Submit(big)
-	over := GetBatch()
+	over := port.GetBatch()
 	over.Add(c, 5, protocol.OpAck, nil)
 	b.c.Submit(over)
 	b.want("over", c.answers[5], "ERR 0x4001")
 	b.c.runTurn()
-	after := GetBatch()
+	after := port.GetBatch()
 	after.Add(c, 6, protocol.OpControlAck, (&protocol.ControlAck{}).AppendFrame(nil)[5:])
 	b.c.Submit(after)
 	b.c.runTurn()
@@ -422,7 +422,7 @@ func TestRun_ServesUntilTheContextEnds(t *testing.T) {
 		t.Errorf("Stats after the end: %v", err)
 	}
 	client := b.client()
-	late := GetBatch()
+	late := port.GetBatch()
 	late.Add(client, 1, protocol.OpDeclare, nil)
 	c.Submit(late)
 	b.want("late", client.answers[1], "ERR 0x6002")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -25,7 +26,7 @@ type topicIDs struct {
 	nodeStatus *nodeStatus
 	meta       *metadata.State
 	metaLog    *metaLog
-	journalOf  Placement
+	journalOf  port.Placement
 	recycler   Recycler // may be nil
 
 	// journalIncarnations has, for each journal, the table of incarnations that applies to the latest rounds that the

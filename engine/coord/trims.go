@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -22,10 +23,10 @@ type localTrims struct {
 	opts       *Options
 	nodeStatus *nodeStatus
 	meta       *metadata.State
-	store      Store
+	store      port.Store
 	loopPauser *loopPauser
 	topicIDs   *topicIDs
-	journalOf  Placement
+	journalOf  port.Placement
 
 	journalTrimStates []journalTrimState
 	// retryAt is when a follower retries the trims that wait for parcels, or 0.
@@ -104,17 +105,17 @@ func (l *localTrims) stateCorrectedForLosses(t *metadata.Topic, partition uint16
 // canServeParcels reports whether the metadata has the hidden topic and the settings that are needed to read a
 // partition's parcels. They can be missing if the metadata lags behind the partition's journal.
 func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
-	if t.Settings.Compacted() || t.Name == compact.ParcelTopic {
-		return l.meta.TopicByName(compact.ParcelTopic) != nil
+	if t.Settings.Compacted() || t.Name == port.CompactedTopic {
+		return l.meta.TopicByName(port.CompactedTopic) != nil
 	}
 	// The topic is not compacted according to the metadata. If it has a compaction parcel anyway, the metadata has
 	// missed the change that turned compaction on.
-	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.ParcelTopic) {
+	for row := range l.loopPauser.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), port.CompactedTopic) {
 		if parcelSourcePartition(row) == l.partitionKey(t, partition) {
 			return false
 		}
 	}
-	return l.meta.TopicByName(delivery.TimerTopic) != nil
+	return l.meta.TopicByName(port.TimerTopic) != nil
 }
 
 // parcelSourcePartition returns the partition whose messages a parcel holds.
@@ -309,7 +310,7 @@ func (l *localTrims) forgetLogStart(k trim.Key) {
 
 // LogStart returns the sequence before which retention and purges have removed the messages of a compacted partition.
 // Any goroutine may call it.
-func (c *Coordinator) LogStart(t *Topic, partition uint16) uint64 {
+func (c *Coordinator) LogStart(t *port.Topic, partition uint16) uint64 {
 	return c.trims.logStart(trim.Key{Topic: t.ID, Partition: partition, Incarnation: t.Incarnation})
 }
 

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -39,7 +40,7 @@ func (l *localTrims) reconstructLostPlans() {
 			oldest, _ := l.storedBounds(row.Topic, row.Partition)
 			onlyInSegments[row] = oldest > 0 && oldest <= row.First
 		}
-		for _, hidden := range []string{compact.ParcelTopic, delivery.TimerTopic} {
+		for _, hidden := range []string{port.CompactedTopic, port.TimerTopic} {
 			for row := range loops.ParcelRows(journal, hidden) {
 				k := parcelSourcePartition(row)
 				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !onlyInSegments[row] {
@@ -49,7 +50,7 @@ func (l *localTrims) reconstructLostPlans() {
 		}
 	}
 	l.reconstructedPlans = map[trim.Key]trim.Plan{}
-	hasTimerTopic := l.meta.TopicByName(delivery.TimerTopic) != nil
+	hasTimerTopic := l.meta.TopicByName(port.TimerTopic) != nil
 	l.forEachTrimmedPartition(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
 		oldest, last := l.storedBounds(t.ID, partition)

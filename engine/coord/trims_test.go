@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/ring"
@@ -87,7 +87,7 @@ func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) 
 	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.Oldest)})
 	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
 	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
-	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.ParcelTopic})
+	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: port.CompactedTopic})
 	h.move(trim.Request{FirstToKeep: 40})
 	h.move(trim.Request{LogStart: 10})
 	h.move(trim.Request{FirstToKeep: 80})
@@ -104,7 +104,7 @@ func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) 
 		if err := c.becomeLeader(2); err != nil {
 			t.Fatal(err)
 		}
-		got := fmt.Sprint(c.pauser.ensurePaused().FirstRetainedSeq(c.meta.Topic(1), 0), c.LogStart(&Topic{ID: 1}, 0), c.Losses())
+		got := fmt.Sprint(c.pauser.ensurePaused().FirstRetainedSeq(c.meta.Topic(1), 0), c.LogStart(&port.Topic{ID: 1}, 0), c.Losses())
 		if want := "10 10 []"; got != want {
 			t.Fatalf("order %b: the starts for readers and producers, and the losses, are %s, want %s", order, got, want)
 		}

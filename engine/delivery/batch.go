@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -166,7 +167,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 // dueMs returns when a record's messages become deliverable, in Unix milliseconds.
 func dueMs(rec *wal.Record) uint64 { return rec.TimestampMs + uint64(rec.DelayMs) }
 
-func (d *Loop) onAckRanges(r *Request) {
+func (d *Loop) onAckRanges(r *port.Request) {
 	m := &d.ackRangesRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {

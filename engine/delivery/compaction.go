@@ -15,7 +15,9 @@ import (
 )
 
 // IsHiddenTopic reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
-func IsHiddenTopic(topic string) bool { return topic == TimerTopic || topic == compact.ParcelTopic }
+func IsHiddenTopic(topic string) bool {
+	return topic == port.TimerTopic || topic == port.CompactedTopic
+}
 
 const compactedLeaderOnlyText = "only the leader serves a compacted topic: use the leader"
 
@@ -79,7 +81,7 @@ func (s *Service) Compaction() Compaction { return Compaction{s} }
 // loadParcels loads the parcels of all compacted topics from the ledgers when the node becomes the leader.
 func (c Compaction) loadParcels(meta *metadata.State) {
 	for _, t := range meta.Topics() {
-		if t.Name == compact.ParcelTopic {
+		if t.Name == port.CompactedTopic {
 			c.UseParcelTopic(t.ID)
 		} else if t.Settings.Compacted() {
 			c.EnsurePartitions(t.ID)
@@ -92,7 +94,7 @@ func (c Compaction) loadParcels(meta *metadata.State) {
 	}
 }
 
-// UseParcelTopic tells each loop's compactor which partition of the hidden topic compact.ParcelTopic holds its parcels.
+// UseParcelTopic tells each loop's compactor which partition of the hidden topic port.CompactedTopic holds its parcels.
 // id is the id of that topic.
 func (c Compaction) UseParcelTopic(id uint16) {
 	t, _ := c.service.cfg.Topics.Topic(id)
@@ -126,7 +128,7 @@ func (c Compaction) ForgetDeletedTopics() {
 	}
 }
 
-// ParcelTopicTrimTargets returns the sequences to which the partitions of compact.ParcelTopic may be trimmed. Call
+// ParcelTopicTrimTargets returns the sequences to which the partitions of port.CompactedTopic may be trimmed. Call
 // UseParcelTopic first.
 func (c Compaction) ParcelTopicTrimTargets() (found []wal.Beginning) {
 	for _, d := range c.service.loops {

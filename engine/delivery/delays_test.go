@@ -162,7 +162,7 @@ func (r *timerRig) settle() {
 }
 
 func (r *timerRig) timerRecords() []wal.Record {
-	return r.store.letters[r.meta.TopicByName(TimerTopic).ID]
+	return r.store.letters[r.meta.TopicByName(port.TimerTopic).ID]
 }
 
 // runRetention is a retention check for a topic that keeps nothing by itself. With abandon, the trim is prepared but
@@ -327,7 +327,7 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.runRetention(false)
 	r.settle()
-	store, first := r.d.hiddenPartition(TimerTopic), r.s.ReclaimParcels()[0].First
+	store, first := r.d.hiddenPartition(port.TimerTopic), r.s.ReclaimParcels()[0].First
 	if store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}

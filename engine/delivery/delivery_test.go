@@ -1251,7 +1251,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 	ack := protocol.Ack{SubscriptionID: s.ID, TopicID: rigTopic, OwnershipEpoch: rd.ownershipEpoch}
 	credit := (&protocol.Credit{SubscriptionID: s.ID, Mode: protocol.CreditSet, Count: 65535, Bytes: maxCreditBytes}).AppendFrame(nil)[protocol.HeaderSize:]
 	frame := ack.AppendFrame(nil)
-	req := Request{Client: cl}
+	req := port.Request{Client: cl}
 	sequence := uint64(0)
 	// A round of n messages, their delivery, n ACKs, and the round with the ACKs' record.
 	cycle := func() {

@@ -30,7 +30,7 @@ func (d *Loop) onDirectFetch(r *port.Read) {
 }
 
 // startFetch hands a FETCH to the fetcher, or returns the refusal. client is nil unless the FETCH came as a frame.
-func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *protocol.Fetch) *port.Refusal {
+func (d *Loop) startFetch(sink logread.Sink, client port.Client, req uint64, m *protocol.Fetch) *port.Refusal {
 	p, refusal := d.readablePartition(client, m.TopicID, m.Incarnation, m.Partition, m.Accept)
 	if refusal != nil {
 		return refusal
@@ -48,7 +48,7 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 // readablePartition returns the partition that a read such as FETCH, QUERY or TRACE names, or the reason why it cannot
 // be read. The parameter accept is the least up-to-date node role from which the client accepts data.
 func (d *Loop) readablePartition(
-	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
+	client port.Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
 ) (*partition, *port.Refusal) {
 	st := &d.service.state
 	role, _ := d.service.cfg.Replica.Role()

@@ -9,11 +9,11 @@ import (
 
 // frameSink is the logread.Sink of a native connection: it encodes the outcome of a FETCH as frames.
 type frameSink struct {
-	client Client
+	client port.Client
 	frame  *[]byte // the loop's scratch buffer
 }
 
-func (d *Loop) frameSinkOf(c Client) frameSink { return frameSink{c, &d.responseBuffer} }
+func (d *Loop) frameSinkOf(c port.Client) frameSink { return frameSink{c, &d.responseBuffer} }
 
 func (s frameSink) Finish(req uint64, result logread.Result) {
 	s.respond(req, result.AppendOK((*s.frame)[:0]))

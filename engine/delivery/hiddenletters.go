@@ -27,7 +27,7 @@ const hiddenLetterInOrderText = `the next dead letter needs a "consume" grant fo
 
 // letterGrantsOf returns the grants by which a client's reads of a topic are filtered. It returns nil if the topic holds
 // no dead letters, or if the client may read everything.
-func letterGrantsOf(client Client, topics *port.RegistryHolder, topic uint16) logread.Grants {
+func letterGrantsOf(client port.Client, topics *port.RegistryHolder, topic uint16) logread.Grants {
 	restricted, ok := client.(port.RestrictedClient)
 	if !ok || !restricted.HasGrants() {
 		return nil

@@ -2,15 +2,7 @@ package delivery
 
 import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
-	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
-)
-
-// Short names for the shared types that this package uses throughout.
-type (
-	Client  = port.Client
-	Request = port.Request
-	Topic   = port.Topic
 )
 
 // Host is the interface through which the delivery loops call the coordinator.

@@ -46,7 +46,7 @@ type event struct {
 	committedAt        time.Duration // when round was committed; see deliveryLatencyMeter
 	writtenRoundNumber wal.RoundNumber
 	finishedRead       *wal.ReadRequest
-	client             Client
+	client             port.Client
 	con                *consumer
 	deadLetterKey      dlq.Key
 	funcToRun          func()
@@ -103,7 +103,7 @@ func (d *Loop) FreeMemory() {
 }
 
 // OnClientWritable tells the loop that a client's unsent data has fallen below port.OutboundPause.
-func (d *Loop) OnClientWritable(c Client) {
+func (d *Loop) OnClientWritable(c port.Client) {
 	d.inbox.Push(event{kind: evClientWritable, client: c})
 	// Any loop can resume a consumer, but a fetch belongs to the loop of its partition.
 	for _, other := range d.service.loops {
@@ -115,7 +115,7 @@ func (d *Loop) OnClientWritable(c Client) {
 
 // InterruptPulls ends a client's waiting PULLs. It must be called on the loop that Service.HomeLoopOf returns for the
 // client, so that it cannot overtake PULLs that are still in that loop's inbox.
-func (d *Loop) InterruptPulls(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
+func (d *Loop) InterruptPulls(c port.Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
 func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
 	if !d.inbox.Push(event{kind: evReadDone, finishedRead: req}) {
@@ -194,7 +194,7 @@ func (d *Loop) onRoundsWritten(n wal.RoundNumber) {
 func (s *Service) ApplyRound(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
 
 // HandleRequest handles a request that came through the coordinator. payload is borrowed.
-func (s *Service) HandleRequest(r *Request, payload []byte) {
+func (s *Service) HandleRequest(r *port.Request, payload []byte) {
 	s.loops[s.journalLayout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
 }
 
@@ -204,7 +204,7 @@ func (s *Service) StartFetch(r *port.Read) {
 }
 
 // InterruptPulls ends a client's waiting PULLs, for an interruption that came through the coordinator.
-func (s *Service) InterruptPulls(c Client) { s.HomeLoopOf(c).interruptPulls(c) }
+func (s *Service) InterruptPulls(c port.Client) { s.HomeLoopOf(c).interruptPulls(c) }
 
 // HandleFinishedRead handles a finished disk read that came through the coordinator.
 func (s *Service) HandleFinishedRead(req *wal.ReadRequest) {

@@ -30,7 +30,7 @@ type jobLister struct {
 }
 
 // listCancelled serves a CANCELLED. An error means that the request is malformed.
-func (x *jobLister) listCancelled(r *Request, payload []byte) error {
+func (x *jobLister) listCancelled(r *port.Request, payload []byte) error {
 	var m protocol.Cancelled
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (x *jobLister) listCancelled(r *Request, payload []byte) error {
 }
 
 // listDelayed starts or refuses a DELAYED. payload is borrowed. An error means that the request is malformed.
-func (x *jobLister) listDelayed(r *Request, payload []byte) error {
+func (x *jobLister) listDelayed(r *port.Request, payload []byte) error {
 	q := &delayedList{lister: x, request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (x *jobLister) listDelayed(r *Request, payload []byte) error {
 type delayedList struct {
 	protocol.Delayed
 	lister  *jobLister
-	request Request
+	request port.Request
 	rd      *groupReader
 	scan    logread.DelayedScan
 

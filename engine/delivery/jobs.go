@@ -34,7 +34,7 @@ func (h jobsHost) ReadRefusal(err error) *port.Refusal {
 	return port.NewRefusal(searchRefusal(err, h.loop.service.cfg.Replica))
 }
 
-func (h jobsHost) Resolve(c Client, topic uint32, incarnation uint64, id uint16) (*logread.Partition, *port.Refusal) {
+func (h jobsHost) Resolve(c port.Client, topic uint32, incarnation uint64, id uint16) (*logread.Partition, *port.Refusal) {
 	p, refusal := h.loop.readablePartition(c, topic, incarnation, id, protocol.NodeLeading)
 	if refusal != nil {
 		return nil, refusal

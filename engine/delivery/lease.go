@@ -3,6 +3,7 @@ package delivery
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -25,7 +26,7 @@ func (s *Service) SendLeaseTime(sub *Subscription) {
 
 // refuseWithoutLeasesFlag refuses a request if its subscription lacks SubFlagLeases, and reports whether it refused.
 // The parameter field names the part of the request that needs the flag.
-func (d *Loop) refuseWithoutLeasesFlag(r *Request, con *consumer, field string) bool {
+func (d *Loop) refuseWithoutLeasesFlag(r *port.Request, con *consumer, field string) bool {
 	if con.sub.WantsLeaseFrames {
 		return false
 	}

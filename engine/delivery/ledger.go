@@ -91,7 +91,7 @@ type proposedRecord struct {
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
 type pendingResponse struct {
-	client           Client
+	client           port.Client
 	requestID        uint64
 	op               protocol.Op
 	notInFlightCount uint32    // for ACK_RANGES: how many of its messages were not in flight

@@ -58,7 +58,7 @@ type Loop struct {
 	jobLister            jobLister
 	publishToAckLatency  latencyWindow
 	deliveryLatencyMeter deliveryLatencyMeter
-	// parcelUsages has the usage of the two hidden topics: compact.ParcelTopic at index 0 and TimerTopic at index 1.
+	// parcelUsages has the usage of the two hidden topics: port.CompactedTopic at index 0 and TimerTopic at index 1.
 	parcelUsages [2]parcelUsage
 
 	parts           partitionTable

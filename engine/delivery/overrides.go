@@ -22,7 +22,7 @@ const maxAwaitedDeadLetters = 1000
 type retriesRequest struct {
 	protocol.Retries
 	service *Service
-	request Request
+	request port.Request
 	result  protocol.RetriesResult
 	// changedLoops are the loops that have overrides to commit. awaitedLetters are the messages whose dead letters must
 	// be stored before the response is sent.
@@ -31,7 +31,7 @@ type retriesRequest struct {
 }
 
 // ServeRetriesRequest serves a RETRIES request. payload is borrowed.
-func (s *Service) ServeRetriesRequest(r *Request, payload []byte) {
+func (s *Service) ServeRetriesRequest(r *port.Request, payload []byte) {
 	q := &retriesRequest{service: s, request: *r, changedLoops: map[*Loop]bool{}}
 	if err := q.Decode(payload); err != nil {
 		s.loops[0].refuseMalformed(r, err)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -50,7 +51,7 @@ func (r *operatorRig) ask(action protocol.RetriesAction, seq uint64, flags uint8
 	}
 	c := r.operator
 	c.req++
-	r.s.ServeRetriesRequest(&Request{Client: c, Req: c.req, Op: protocol.OpRetries}, m.AppendFrame(nil)[protocol.HeaderSize:])
+	r.s.ServeRetriesRequest(&port.Request{Client: c, Req: c.req, Op: protocol.OpRetries}, m.AppendFrame(nil)[protocol.HeaderSize:])
 	r.turn()
 	return c.req
 }

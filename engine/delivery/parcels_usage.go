@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
+	"github.com/mortarmq/mortarmq/engine/port"
 )
 
 // Delivery is paused while parcels are counted. If there are more than maxUncachedUsageParcels of them, the result is
@@ -41,12 +42,12 @@ type topicParcelUsage struct{ messageCount, parcelBytes uint64 }
 // loops must be paused.
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
-		if t := meta.TopicByName(compact.ParcelTopic); t != nil {
+		if t := meta.TopicByName(port.CompactedTopic); t != nil {
 			d.parcelUsages[0].refresh(
 				t.ID, compact.ParcelRowCount(&d.tableWriter), compact.ParcelRows(&d.tableWriter), d, now,
 			)
 		}
-		if t := meta.TopicByName(TimerTopic); t != nil {
+		if t := meta.TopicByName(port.TimerTopic); t != nil {
 			d.parcelUsages[1].refresh(t.ID, d.timerStore.RowCount(), d.timerStore.Rows(), d, now)
 		}
 	}

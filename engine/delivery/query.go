@@ -35,7 +35,7 @@ func (d *Loop) SearchStats() SearchStats {
 // query is a QUERY in progress.
 type query struct {
 	loop    *Loop
-	request Request
+	request port.Request
 	protocol.Query
 	search      logread.Search
 	audience    logread.Audience
@@ -46,7 +46,7 @@ type query struct {
 }
 
 // onQuery starts a QUERY. payload is borrowed.
-func (d *Loop) onQuery(r *Request, payload []byte) error {
+func (d *Loop) onQuery(r *port.Request, payload []byte) error {
 	q := &query{loop: d, request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err

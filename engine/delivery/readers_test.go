@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -252,7 +253,7 @@ func (r *sourceRig) trim(first wal.Sequence) {
 // startPass begins to compact the messages up to last.
 func (r *sourceRig) startPass(last wal.Sequence) {
 	r.s.groups[rigGroup].temporary = true // so that the pass does not wait for it
-	r.EnsureTopic(compact.ParcelTopic, 1, func(id uint16, _ error) { r.s.Compaction().UseParcelTopic(id) })
+	r.EnsureTopic(port.CompactedTopic, 1, func(id uint16, _ error) { r.s.Compaction().UseParcelTopic(id) })
 	policy := compact.Policy{NowMs: r.wallMs, OverdueBeforeMs: r.wallMs, TooNewAfterMs: r.store.records[0][last-1].TimestampMs}
 	r.s.Compaction().EnsurePartitions(rigTopic)[0].QueuePassIfDue(policy, func() {})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -111,7 +112,7 @@ func (s *Service) FinishRecovery() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.reconcilePartitions()
-		d.timerStore.Load(d.host.Meta().TopicByName(TimerTopic))
+		d.timerStore.Load(d.host.Meta().TopicByName(port.TimerTopic))
 	}
 	s.leadKafkaTransactions()
 	s.Compaction().loadParcels(s.cfg.Host.Meta())

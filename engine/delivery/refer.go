@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -172,7 +173,7 @@ func (d *Loop) pushMsgRef(rd *groupReader, m protocol.MsgRef) {
 
 // onPrefetched queues a range of messages that the consumer has fetched from a follower. A range for a referral that
 // has ended is ignored without an error, because the client may have sent it before it received the RefEnd.
-func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
+func (d *Loop) onPrefetched(r *port.Request, m *protocol.Prefetched) {
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return

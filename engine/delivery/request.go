@@ -31,7 +31,7 @@ func needsCommit(op protocol.Op) bool {
 }
 
 // handleRequest handles one request. payload is borrowed.
-func (d *Loop) handleRequest(r *Request, payload []byte) {
+func (d *Loop) handleRequest(r *port.Request, payload []byte) {
 	if st := &d.service.state; (st.FailureReason != "" || st.FrozenReason != "") && needsCommit(r.Op) {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.FailureReason, st.FrozenReason))
 		return
@@ -93,7 +93,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 
 // consumerOrRefuse returns the consumer that a request names. If there is none, it responds with an error and returns
 // nil.
-func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
+func (d *Loop) consumerOrRefuse(r *port.Request, id uint16) *consumer {
 	s := d.service.subscription(r.Client, id)
 	switch {
 	case s == nil:
@@ -111,7 +111,7 @@ func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
 
 // readerOrRefuse returns the reader of the partition that a request names. If there is none, or its ledger has failed,
 // it responds with an error and returns nil.
-func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition uint16) *groupReader {
+func (d *Loop) readerOrRefuse(r *port.Request, con *consumer, topic uint32, partition uint16) *groupReader {
 	if topic != uint32(con.sub.Topic) {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery,
 			"the subscription is for another topic: nothing was changed")
@@ -129,7 +129,7 @@ func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition
 	return rd
 }
 
-func (d *Loop) onAck(r *Request) {
+func (d *Loop) onAck(r *port.Request) {
 	m := &d.ackRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
@@ -165,7 +165,7 @@ func (d *Loop) onAck(r *Request) {
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
 
-func (d *Loop) onNack(r *Request) {
+func (d *Loop) onNack(r *port.Request) {
 	m := &d.nackRequest
 	con, release := d.consumerOrRefuse(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
 	if con == nil || (release && d.refuseWithoutLeasesFlag(r, con, "flag RELEASE")) {
@@ -205,7 +205,7 @@ func (d *Loop) onNack(r *Request) {
 
 // respondWithVerdict responds to an ACK or NACK according to the ledger's verdict v. If the response has to wait for a
 // commit, it copies the client, id and operation of r into the given pendingResponse, and queues that instead.
-func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
+func (d *Loop) respondWithVerdict(r *port.Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
 	switch v {
 	case ledger.Settling:
 		a.client, a.requestID, a.op = r.Client, r.Req, r.Op
@@ -219,7 +219,7 @@ func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict,
 	}
 }
 
-func (d *Loop) onCredit(r *Request) {
+func (d *Loop) onCredit(r *port.Request) {
 	m := &d.creditRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil || (m.Mode == protocol.CreditResize && d.refuseWithoutLeasesFlag(r, con, "mode RESIZE")) {
@@ -263,7 +263,7 @@ func (d *Loop) onCredit(r *Request) {
 	}
 }
 
-func (d *Loop) onPull(r *Request) {
+func (d *Loop) onPull(r *port.Request) {
 	m := &d.pullRequest
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {

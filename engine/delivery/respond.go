@@ -8,13 +8,13 @@ import (
 // responder completes requests and flushes each connection once per turn. It implements txn.Responder and
 // jobs.Responder.
 type responder struct {
-	clientsToFlush   []Client
+	clientsToFlush   []port.Client
 	clientIDsToFlush map[uint64]bool // the ids in clientsToFlush
 	responseBuffer   []byte          // scratch for one response
 }
 
 // flushLater schedules a flush of client for the end of the turn. Call it after every Complete and Push.
-func (x *responder) flushLater(client Client) {
+func (x *responder) flushLater(client port.Client) {
 	if n := len(x.clientsToFlush); (n > 0 && x.clientsToFlush[n-1] == client) || x.clientIDsToFlush[client.ID()] {
 		return
 	}
@@ -33,29 +33,29 @@ func (x *responder) flushClients() {
 	x.clientsToFlush = x.clientsToFlush[:0]
 }
 
-func (x *responder) Reply(client Client, req uint64, frame []byte) {
+func (x *responder) Reply(client port.Client, req uint64, frame []byte) {
 	client.Complete(req, frame)
 	x.flushLater(client)
 }
 
-func (x *responder) Push(client Client, frame []byte) {
+func (x *responder) Push(client port.Client, frame []byte) {
 	client.Push(frame)
 	x.flushLater(client)
 }
 
-func (x *responder) respondOK(client Client, req uint64, op protocol.Op) {
+func (x *responder) respondOK(client port.Client, req uint64, op protocol.Op) {
 	x.responseBuffer = protocol.AppendOKEmpty(x.responseBuffer[:0], op)
 	x.Reply(client, req, x.responseBuffer)
 }
 
 // respondErr responds with an ERR. An empty text stands for the code's default.
-func (x *responder) respondErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
+func (x *responder) respondErr(client port.Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
 	x.responseBuffer = protocol.AppendErr(x.responseBuffer[:0], code, op, text)
 	x.Reply(client, req, x.responseBuffer)
 }
 
 // refuseMalformed responds to a request that could not be decoded, and closes its connection.
-func (x *responder) refuseMalformed(r *Request, err error) {
+func (x *responder) refuseMalformed(r *port.Request, err error) {
 	code, _ := protocol.CodeOf(err)
 	x.responseBuffer = protocol.AppendErr(x.responseBuffer[:0], code, r.Op, err.Error())
 	r.Client.CompleteLast(r.Req, x.responseBuffer)
@@ -80,11 +80,11 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 }
 
 // Refuse implements jobs.Responder.
-func (x *responder) Refuse(r *Request, refusal *port.Refusal) { x.sendRefusalIfAny(r, refusal) }
+func (x *responder) Refuse(r *port.Request, refusal *port.Refusal) { x.sendRefusalIfAny(r, refusal) }
 
 // sendRefusalIfAny responds to r with refusal, and does nothing if refusal is nil. If the request named a deleted topic
 // whose id has been reused, it also closes the connection; see Topic.RefuseStale.
-func (x *responder) sendRefusalIfAny(r *Request, refusal *port.Refusal) {
+func (x *responder) sendRefusalIfAny(r *port.Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:
 	case refusal.Code == protocol.CodeMutationFenced:

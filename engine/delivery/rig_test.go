@@ -563,7 +563,7 @@ func (c *fakeClient) want(n int) []protocol.Msg {
 func (c *fakeClient) send(op protocol.Op, frame []byte) uint64 {
 	c.req++
 	c.rig.d.readClock()
-	c.rig.d.handleRequest(&Request{Client: c, Req: c.req, Op: op}, frame[protocol.HeaderSize:])
+	c.rig.d.handleRequest(&port.Request{Client: c, Req: c.req, Op: op}, frame[protocol.HeaderSize:])
 	return c.req
 }
 

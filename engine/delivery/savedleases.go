@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -83,7 +84,7 @@ func (k leaseSaver) saveAll(done func(error)) {
 		}
 	}
 	refusal := d.tableWriter.Unwritable()
-	if refusal != nil && refusal.Text == port.FencedText && d.ledger.fatalErr == nil {
+	if refusal != nil && refusal.Text == waits.FencedText && d.ledger.fatalErr == nil {
 		refusal = nil // the fence refuses clients, but the journal still commits
 	}
 	switch {
@@ -134,7 +135,7 @@ func (k leaseSaver) detachLeaseFromMember(rd *groupReader, m *protocol.Nack) led
 }
 
 // onSettle serves a SETTLE request, which acknowledges, fails or extends a lease that no member holds.
-func (k leaseSaver) onSettle(r *Request, m *protocol.Settle) {
+func (k leaseSaver) onSettle(r *port.Request, m *protocol.Settle) {
 	d := k.loop
 	p, refusal := d.readablePartition(r.Client, m.TopicID, m.Incarnation, m.Partition, protocol.NodeLeading)
 	if refusal = cmp.Or(refusal, d.tableWriter.Unwritable()); refusal != nil {

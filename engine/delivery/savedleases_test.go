@@ -7,7 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -285,7 +285,7 @@ func (r *busyRig) setFenced(on bool) {
 	st := r.s.state
 	st.Fenced, st.FrozenReason = on, ""
 	if on {
-		st.FrozenReason = port.FencedText
+		st.FrozenReason = waits.FencedText
 	}
 	r.s.SetState(st)
 }

@@ -149,7 +149,7 @@ func (s *Service) Loops() []*Loop { return s.loops }
 func (s *Service) NativeTransactions() *txn.Service { return s.nativeTxns }
 
 // HomeLoopOf returns the loop for a client's requests that name no partition. Any goroutine may call it.
-func (s *Service) HomeLoopOf(c Client) *Loop { return s.loops[s.journalLayout.HomeLoop(c)] }
+func (s *Service) HomeLoopOf(c port.Client) *Loop { return s.loops[s.journalLayout.HomeLoop(c)] }
 
 func (s *Service) loopOf(topic, partition uint16) *Loop {
 	return s.loops[s.cfg.JournalOf(topic, partition)]

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/compact"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -54,7 +55,7 @@ func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequen
 // ParcelRows yields the ledger rows that describe one journal's parcels in the named hidden topic. It also works on a
 // follower.
 func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.ParcelRow] {
-	if hidden == TimerTopic {
+	if hidden == port.TimerTopic {
 		return s.loops[journal].timerStore.Rows()
 	}
 	return compact.ParcelRows(&s.loops[journal].tableWriter)
@@ -63,7 +64,7 @@ func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Parcel
 // MissingParcels returns the rows of a journal's parcels whose records this node does not have. On a follower, all
 // parcels in a quarantined partition count as missing, because the end of that partition is uncertain.
 func (s *Service) MissingParcels(journal int) (missing []compact.ParcelRow) {
-	for _, hidden := range []string{compact.ParcelTopic, TimerTopic} {
+	for _, hidden := range []string{port.CompactedTopic, port.TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
 		for row := range s.ParcelRows(journal, hidden) {
 			if p == nil || (p.quarantined && s.state.IsFollower) || (!p.quarantined && row.RecordSeq > p.Last) {
@@ -82,7 +83,7 @@ func (s *Service) LostParcels(journal int) []compact.ParcelRow {
 
 // TrimmedParcels returns the rows of a journal's parcels whose records have been trimmed.
 func (s *Service) TrimmedParcels(journal int) (trimmed []compact.ParcelRow) {
-	for _, hidden := range []string{compact.ParcelTopic, TimerTopic} {
+	for _, hidden := range []string{port.CompactedTopic, port.TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
 		if p == nil || p.quarantined {
 			continue

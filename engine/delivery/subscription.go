@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Subscription is one SUB of one connection. After OpenSub its exported fields change only during a pause.
 type Subscription struct {
-	Client Client
+	Client port.Client
 	// ID is the subscription_id of the protocol, which is unique only within the connection. Group and Topic are ids
 	// too.
 	ID, Group, Topic uint16
@@ -58,7 +59,7 @@ func (sub *Subscription) RecordActivity(now time.Duration) {
 func (sub *Subscription) LastActiveAt() time.Duration { return time.Duration(sub.lastRequestAt.Load()) }
 
 // subscription returns the subscription that a request names, or nil.
-func (s *Service) subscription(c Client, id uint16) *Subscription {
+func (s *Service) subscription(c port.Client, id uint16) *Subscription {
 	if subs := s.subscriptionsByClient[c.ID()]; id > 0 && int(id) <= len(subs) {
 		return subs[id-1]
 	}
@@ -73,7 +74,7 @@ func (s *Service) ForgetSub(sub *Subscription) {
 }
 
 // ForgetClient forgets the subscription ids of a connection that is gone.
-func (s *Service) ForgetClient(c Client) { delete(s.subscriptionsByClient, c.ID()) }
+func (s *Service) ForgetClient(c port.Client) { delete(s.subscriptionsByClient, c.ID()) }
 
 // OpenSub starts a subscription, which owns no partition yet.
 func (s *Service) OpenSub(sub *Subscription) {
@@ -263,7 +264,7 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 }
 
 // resumeCongestedConsumers resumes the consumers of a connection that is no longer congested.
-func (d *Loop) resumeCongestedConsumers(client Client) {
+func (d *Loop) resumeCongestedConsumers(client port.Client) {
 	d.eachConsumer(client, func(con *consumer) {
 		con.congested = false
 		d.enqueueConsumer(con)
@@ -271,7 +272,7 @@ func (d *Loop) resumeCongestedConsumers(client Client) {
 }
 
 // interruptPulls ends a client's waiting PULLs.
-func (d *Loop) interruptPulls(client Client) {
+func (d *Loop) interruptPulls(client port.Client) {
 	d.eachConsumer(client, d.interruptConsumerPulls)
 }
 
@@ -288,7 +289,7 @@ func (d *Loop) interruptConsumerPulls(con *consumer) {
 }
 
 // eachConsumer calls do for each open consumer of a connection, while holding that consumer's lock.
-func (d *Loop) eachConsumer(client Client, do func(*consumer)) {
+func (d *Loop) eachConsumer(client port.Client, do func(*consumer)) {
 	for _, sub := range d.service.subscriptionsByClient[client.ID()] {
 		if sub != nil && sub.consumer.sub != nil {
 			sub.consumer.mu.Lock()

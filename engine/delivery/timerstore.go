@@ -12,10 +12,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// TimerTopic is the system topic that holds the timer store's parcels. It has one partition for each journal, and
-// clients cannot see it.
-const TimerTopic = port.TimerTopic
-
 func newTimerStore(d *Loop, maxParcelBytes int) *timerstore.Store {
 	cfg := &d.service.cfg
 	return timerstore.New(timerstore.Config{

@@ -33,7 +33,7 @@ const (
 // Only one step runs at a time, so it needs no lock.
 type trace struct {
 	service *Service
-	request Request
+	request port.Request
 	protocol.Trace
 	// runInLaterPause runs a function during a later pause.
 	runInLaterPause func(func())
@@ -56,7 +56,7 @@ type traceRow struct {
 
 // StartTrace starts a TRACE. The function later must run its argument during a later pause, and must be safe to call
 // from any goroutine. payload is borrowed.
-func (s *Service) StartTrace(r *Request, payload []byte, later func(func())) {
+func (s *Service) StartTrace(r *port.Request, payload []byte, later func(func())) {
 	t := &trace{service: s, request: *r, runInLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
 		s.loops[0].refuseMalformed(r, err)

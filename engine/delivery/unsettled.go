@@ -2,13 +2,14 @@ package delivery
 
 import (
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // UnsettledRanges returns the committed messages of a topic that a group has not finished. member is 0 except in a
 // broadcast group. Partitions without a cursor are left out. If there are too many gaps to list, a partition's last
 // range also covers finished messages.
-func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []protocol.UnsettledRange) {
+func (s *Service) UnsettledRanges(group uint16, member uint64, t port.Topic) (all []protocol.UnsettledRange) {
 	each := protocol.MaxUnsettledRanges / int(t.Partitions)
 	for id := range t.Partitions {
 		d := s.loopOf(t.ID, id)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -105,7 +106,7 @@ func TestShared_DeliveryAllocatesNothing(t *testing.T) {
 	w.counting = true
 	payload := (&protocol.Credit{SubscriptionID: 1, Mode: protocol.CreditAdd, Count: 1}).AppendFrame(nil)
 	before := w.pushes
-	request := Request{Client: w.fakeClient, Op: protocol.OpCredit}
+	request := port.Request{Client: w.fakeClient, Op: protocol.OpCredit}
 	allocs := testing.AllocsPerRun(200, func() {
 		r.d.handleRequest(&request, payload[protocol.HeaderSize:])
 		r.d.serveConsumers()

@@ -3,7 +3,6 @@ package port
 import (
 	"github.com/mortarmq/mortarmq/engine/shard/producer"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -16,7 +15,7 @@ type Append struct {
 	// and the engine fills in Committed and Last.
 	Batch []byte
 	// Schedule delays all messages of Batch.
-	Schedule Schedule
+	Schedule batch.Schedule
 	// Parts, unless empty, holds the messages of Batch again, in order, as batches with a schedule each. They are
 	// stored in its place, all or none, and count as one batch for deduplication. An import has no parts.
 	Parts []BatchPart
@@ -69,13 +68,10 @@ func (a *Append) Size() (n int) {
 	return n
 }
 
-// Schedule says when messages are due. The zero value means at once. A compacted topic allows no other.
-type Schedule = batch.Schedule
-
 // BatchPart is a validated batch of consecutive messages of an Append that are due at the same time.
 type BatchPart struct {
 	Batch    []byte
-	Schedule Schedule
+	Schedule batch.Schedule
 }
 
 // Import gives the position and time of a batch, or of a gap, that is copied from Kafka. Only a topic whose import is
@@ -107,8 +103,6 @@ type AppendSink interface{ Appended(*Append) }
 // Texts of refusals that both the shards and their callers send.
 const (
 	TopicDeletedText = "the topic was deleted: DECLARE it again for a new id"
-	FencedText       = waits.FencedText
-	ImportingText    = waits.ImportingText
 	NotImportingText = "the topic's import is finished, or it was not created by an import: nothing was stored"
 	NoLeaderText     = "this node is not the leader and knows no leader: an election is in progress, " +
 		"or no majority of the nodes is up; retry, or try another node"

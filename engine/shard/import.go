@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -17,7 +18,7 @@ import (
 func checkImport(a *port.Append, part *partition, coord Coordinator) (protocol.ErrorCode, string) {
 	if a.Import.First == 0 {
 		if a.Topic.Settings.Import.Copying() {
-			return protocol.CodeBackpressure, port.ImportingText
+			return protocol.CodeBackpressure, waits.ImportingText
 		}
 		return 0, ""
 	}

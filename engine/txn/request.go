@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -79,7 +80,7 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		return
 	}
 	if topic.Settings.Import.Copying() {
-		t.refuse(r, protocol.CodeBackpressure, port.ImportingText)
+		t.refuse(r, protocol.CodeBackpressure, waits.ImportingText)
 		return
 	}
 	if m.DelayMs > 0 && topic.Settings.Compacted() {

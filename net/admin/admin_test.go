@@ -18,6 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 type fakeSource struct {
@@ -215,9 +216,9 @@ func TestAPI_AnswersWhatTheCommandLineReads(t *testing.T) {
 	s := start(t, new(fakeSource), true)
 	var status Broker
 	var leader Leader
-	var topics []Topic
-	var groups []Group
-	var members []Member
+	var topics []stat.Topic
+	var groups []stat.Group
+	var members []stat.Member
 	for path, v := range map[string]any{
 		"/broker": &status, "/leader": &leader, "/topics": &topics,
 		"/groups?topic=orders": &groups, "/groups/billing": &members,
@@ -242,7 +243,7 @@ func TestAPI_AnswersWhatTheCommandLineReads(t *testing.T) {
 	if len(groups) != 2 || groups[0].Group != "billing" || groups[0].Members != nil {
 		t.Errorf("groups %+v", groups)
 	}
-	if len(members) != 1 || members[0] != (Member{Member: 77, MemberStr: "77", AssignmentEpoch: 4, OwnershipEpoch: 6, Lag: 2, InstalledEpoch: 3, Connected: true, Addr: "10.0.0.7:4711"}) {
+	if len(members) != 1 || members[0] != (stat.Member{Member: 77, MemberStr: "77", AssignmentEpoch: 4, OwnershipEpoch: 6, Lag: 2, InstalledEpoch: 3, Connected: true, Addr: "10.0.0.7:4711"}) {
 		t.Errorf("members %+v", members)
 	}
 	if _, body := get(t, s, "/groups/audit?topic=audit"); strings.TrimSpace(body) != "[]" {

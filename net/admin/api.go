@@ -36,20 +36,8 @@ type Leader struct {
 	Nodes       int    `json:"nodes"` // of the cluster; 1 for a single node
 }
 
-// The elements of /topics, /groups and /stats.
-type (
-	Topic          = stat.Topic
-	RetentionHold  = stat.RetentionHold
-	Partition      = stat.Partition
-	Group          = stat.Group
-	GroupSettings  = stat.GroupSettings
-	Member         = stat.Member
-	GroupPartition = stat.GroupPartition
-	Range          = stat.Range
-)
-
-func topicOf(t *coord.TopicStats, parts bool) Topic {
-	v := Topic{
+func topicOf(t *coord.TopicStats, parts bool) stat.Topic {
+	v := stat.Topic{
 		Name: t.Name, Partitions: t.Partitions, State: t.State, CreatedEpoch: t.CreatedEpoch, ID: t.ID,
 		Durability: t.Durability, Produced: t.Produced, Bytes: t.ProducedBytes,
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
@@ -68,11 +56,11 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	}
 	v.Definition, v.Compaction = definitionOf(t), compactionOf(t.Compaction)
 	for _, h := range t.RetentionHolds {
-		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
+		v.RetentionHolds = append(v.RetentionHolds, stat.RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
 	}
 	if parts {
 		for i, p := range t.Parts {
-			v.PartitionStats = append(v.PartitionStats, Partition{Partition: i, FirstSeq: p.FirstSeq, LastSeq: p.LastSeq, Depth: p.Depth})
+			v.PartitionStats = append(v.PartitionStats, stat.Partition{Partition: i, FirstSeq: p.FirstSeq, LastSeq: p.LastSeq, Depth: p.Depth})
 			if i < len(t.Shards) {
 				v.PartitionStats[i].Shard = &t.Shards[i]
 			}
@@ -81,8 +69,8 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	return v
 }
 
-func groupOf(g *coord.GroupStats, detail bool) Group {
-	v := Group{
+func groupOf(g *coord.GroupStats, detail bool) stat.Group {
+	v := stat.Group{
 		Group: g.Name, Topic: g.Topic, Lag: g.Lag, State: g.State, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed,
 		Published: g.Published, Acknowledged: g.Acknowledged, Dropped: g.Dropped, DLQ: g.DLQ, Retries: g.Retries,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
@@ -98,20 +86,20 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 	}
 	v.Settings = settingsOf(&g.Settings)
 	for _, m := range g.Members {
-		v.Members = append(v.Members, Member{
+		v.Members = append(v.Members, stat.Member{
 			Member: m.ID, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch, Lag: m.Lag, InstalledEpoch: m.InstalledEpoch,
 			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight, MemberStr: stat.IDString(m.ID),
 			Client: m.Client, User: m.User,
 		})
 	}
 	for i, p := range g.Parts {
-		part := GroupPartition{
+		part := stat.GroupPartition{
 			Partition: i, Member: p.Member, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed,
 			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight, MemberStr: stat.IDString(p.Member),
 			Stall: p.Stall, LagMs: lagIfMeasured(g, p.LagMs),
 		}
 		for _, r := range p.Unsettled {
-			part.Unsettled = append(part.Unsettled, Range{First: uint64(r.First), Last: uint64(r.Last)})
+			part.Unsettled = append(part.Unsettled, stat.Range{First: uint64(r.First), Last: uint64(r.Last)})
 		}
 		v.Partitions = append(v.Partitions, part)
 	}
@@ -126,8 +114,8 @@ func lagIfMeasured(g *coord.GroupStats, ms int64) *int64 {
 	return &ms
 }
 
-func settingsOf(s *coord.GroupSettings) *GroupSettings {
-	v := &GroupSettings{
+func settingsOf(s *coord.GroupSettings) *stat.GroupSettings {
+	v := &stat.GroupSettings{
 		Broadcast: s.Broadcast, LeaseMs: s.Lease.Milliseconds(), MaxAttempts: s.MaxAttempts, Ordered: s.Ordered, Retry: s.Retry,
 		Start: "earliest", Strategy: s.Strategy, HandoverMs: s.Handover.Milliseconds(), IdleExpiryMs: s.IdleExpiry.Milliseconds(),
 		Shared: s.Shared, MaxMembers: s.MaxMembers, Tags: s.Tags, Paused: s.Paused, MaxAgeMs: s.MaxAge.Milliseconds(),
@@ -143,20 +131,20 @@ func settingsOf(s *coord.GroupSettings) *GroupSettings {
 }
 
 // topicsOf lists the topics called name, or all of them for "".
-func topicsOf(s *coord.Stats, name string, parts bool) []Topic {
-	list := []Topic{} // an empty list is [], not null
+func topicsOf(s *coord.Stats, name string, parts bool) []stat.Topic {
+	list := []stat.Topic{} // an empty list is [], not null
 	for i := range s.Topics {
 		if t := &s.Topics[i]; name == "" || t.Name == name {
 			list = append(list, topicOf(t, parts))
 		}
 	}
-	slices.SortStableFunc(list, func(a, b Topic) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(list, func(a, b stat.Topic) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
 // groupsOf lists the groups called name that read topic; "" stands for any.
-func groupsOf(s *coord.Stats, topic, name string, detail bool) []Group {
-	list := []Group{}
+func groupsOf(s *coord.Stats, topic, name string, detail bool) []stat.Group {
+	list := []stat.Group{}
 	for _, g := range selectGroups(s, topic, name) {
 		list = append(list, groupOf(g, detail))
 	}
@@ -281,7 +269,7 @@ func (s *Server) members(w http.ResponseWriter, r *http.Request) {
 	case 0:
 		http.Error(w, "there is no such group that your grants cover; see /groups", http.StatusNotFound)
 	case 1:
-		reply(w, http.StatusOK, append([]Member{}, list[0].Members...)) // an empty list is [], not null
+		reply(w, http.StatusOK, append([]stat.Member{}, list[0].Members...)) // an empty list is [], not null
 	default:
 		http.Error(w, "several topics have a group of this name: add ?topic=NAME", http.StatusConflict)
 	}

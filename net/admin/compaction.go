@@ -5,9 +5,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Compaction describes a compacted Topic.
-type Compaction = stat.Compaction
-
 // The metrics of compacted topics.
 var (
 	compactedBytes = gauge("topic_compacted_bytes",
@@ -34,11 +31,11 @@ func (e *emitter) compaction(t *coord.TopicStats) {
 	e.emit(compactionRemoved, float64(c.Discarded), t.Name)
 }
 
-func compactionOf(c *coord.CompactionStats) *Compaction {
+func compactionOf(c *coord.CompactionStats) *stat.Compaction {
 	if c == nil {
 		return nil
 	}
-	return &Compaction{
+	return &stat.Compaction{
 		Active: c.Active, MinLagMs: c.Times.MinLagMs, MaxLagMs: c.Times.MaxLagMs, TombstoneMs: c.Times.TombstoneMs,
 		Survivors: c.Survivors, SurvivorBytes: c.SurvivorBytes, UncompactedBytes: c.UncompactedBytes,
 		Stalled: c.Stall.Reason, StalledGroup: c.Stall.Group,

@@ -7,9 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// NodeLevel is what one node last reported about feature levels.
-type NodeLevel = feature.NodeStatus
-
 func (s *Server) features(w http.ResponseWriter, r *http.Request) {
 	snap, ok := s.view(w, r, coord.Query{})
 	if !ok {

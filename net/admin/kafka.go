@@ -42,21 +42,21 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 }
 
 // withKafkaGroups adds an element for each Kafka group and topic to the list of /groups. The state tells them from native groups.
-func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
+func withKafkaGroups(list []stat.Group, groups []stat.KafkaGroup) []stat.Group {
 	stat.MarkShareGroups(list, groups)
 	for _, g := range groups {
 		if len(g.Topics) == 0 {
-			list = append(list, Group{Group: g.Group, State: stat.KafkaStatePrefix + g.State, Type: g.Kind()})
+			list = append(list, stat.Group{Group: g.Group, State: stat.KafkaStatePrefix + g.State, Type: g.Kind()})
 		}
 	}
 	for g, t := range stat.KafkaPositions(groups) {
 		lag, _ := t.Lag()
-		list = append(list, Group{
+		list = append(list, stat.Group{
 			Group: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Type: g.Kind(),
 			Lag: lag, TotalLag: lag, Due: lag, LagMs: t.LagMs(), Stall: g.StallIn(t), Unreachable: t.Unreachable,
 			StartUnknown: t.StartUnknown(),
 		})
 	}
-	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })
+	slices.SortStableFunc(list, func(a, b stat.Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })
 	return list
 }

@@ -4,11 +4,12 @@ import (
 	"context"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // letterSources reports which topics a consumer group reads. It ignores grants: a hidden topic must not pass for one that is not read.
-func letterSources(ctx context.Context, src Source, placement coord.RouteView, group string) (*stat.LetterSources, error) {
+func letterSources(ctx context.Context, src Source, placement port.RouteView, group string) (*stat.LetterSources, error) {
 	snap, err := src.Snapshot(ctx, coord.Query{Groups: true, Group: group})
 	if err != nil {
 		return nil, err

@@ -3,7 +3,7 @@ package admin
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
@@ -25,7 +25,7 @@ var (
 // A RegistrySource is a Source that can name its topics without waiting for the broker's loops.
 type RegistrySource interface {
 	// Registry returns nil while the broker has no open data.
-	Registry() *coord.Registry
+	Registry() *port.Registry
 }
 
 // topicLatencyCollector emits the histograms of the topics that match patterns and have had a publish or a delivery.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -38,7 +40,7 @@ type Snapshot struct {
 	// Nodes is how many the cluster has; 1 for a single node.
 	Nodes int
 	// Levels has the feature levels of every node on the leader, and of this node elsewhere.
-	Levels []NodeLevel
+	Levels []feature.NodeStatus
 
 	Connections int64
 	Network     []Counter // what the client port counts
@@ -46,7 +48,7 @@ type Snapshot struct {
 	// Coord holds topics, groups and the leader epoch.
 	Coord *coord.Stats
 	// Placement has the routes of all spread topics, whatever was asked for, and ClusterID identifies this replica group in them.
-	Placement coord.RouteView
+	Placement port.RouteView
 	ClusterID [16]byte
 	// Kafka holds the Kafka groups, if groups were asked for and the Kafka listener is on.
 	Kafka []stat.KafkaGroup
@@ -110,10 +112,10 @@ func (q QuorumState) String() string {
 }
 
 // Topics returns the snapshot's topics with their partitions, sorted by name.
-func (s *Snapshot) Topics() []Topic { return topicsOf(s.Coord, "", true) }
+func (s *Snapshot) Topics() []stat.Topic { return topicsOf(s.Coord, "", true) }
 
 // Groups returns the snapshot's groups in detail, sorted by name and topic.
-func (s *Snapshot) Groups() []Group { return groupsOf(s.Coord, "", "", true) }
+func (s *Snapshot) Groups() []stat.Group { return groupsOf(s.Coord, "", "", true) }
 
 // Listing is src.Snapshot for a caller that reports topics or groups. It fails if the broker cannot know them, because
 // empty lists would be a wrong result.

@@ -66,7 +66,7 @@ func countGroupPartitions(snap *Snapshot) (n int) {
 
 // writeStats encodes one group at a time, because the whole response can be as large as the groups themselves.
 func writeStats(w http.ResponseWriter, snap *Snapshot, topic, group string, visible *coord.Filter) {
-	var topics []Topic
+	var topics []stat.Topic
 	groups := selectGroups(snap.Coord, topic, group)
 	if topic != "" {
 		topics = withVisibleGroups(topicsOf(snap.Coord, topic, true), visible)

@@ -18,10 +18,10 @@ func TestStats_AreStreamedAsIfEncodedAtOnce(t *testing.T) {
 	got, want := httptest.NewRecorder(), httptest.NewRecorder()
 	writeStats(got, snap, "", "<g>", nil)
 	reply(want, http.StatusOK, struct {
-		Topics []Topic           `json:"topics"`
-		Groups []Group           `json:"groups"`
+		Topics []stat.Topic      `json:"topics"`
+		Groups []stat.Group      `json:"groups"`
 		Kafka  []stat.KafkaGroup `json:"kafka_groups"`
-	}{[]Topic{}, stat.MarkShareGroups(snap.Groups(), snap.Kafka), snap.Kafka})
+	}{[]stat.Topic{}, stat.MarkShareGroups(snap.Groups(), snap.Kafka), snap.Kafka})
 	if got.Body.String() != want.Body.String() {
 		t.Errorf("got\n%s\nwant\n%s", got.Body, want.Body)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -41,7 +41,7 @@ func listConfigEntries(defaults, set configs) (list []configEntry) {
 func (c *conn) quorumSize() int { return len(c.s.nodeEndpoints())/2 + 1 }
 
 // topicConfigs lists a topic's configs. It caps min.insync.replicas at the majority that writes wait for.
-func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
+func (c *conn) topicConfigs(t *port.Topic) []configEntry {
 	set := configs(t.Settings.ReportedKafkaConfigs())
 	if set.minInSyncReplicas() > c.quorumSize() {
 		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.quorumSize())

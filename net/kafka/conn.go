@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -73,7 +73,7 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
 	c.accounts = s.memory.openAccounts(c)
 	c.ReleaseMemory = c.requestMemory.release
-	c.ReadPartitionEnd = func(t *coord.Topic, partition int32) (int64, bool) { return readPartitionEnd(c, t, partition) }
+	c.ReadPartitionEnd = func(t *port.Topic, partition int32) (int64, bool) { return readPartitionEnd(c, t, partition) }
 	c.socket.init(tcp, c.flushIngress)
 	c.TxnRequestQueues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)

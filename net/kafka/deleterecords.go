@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -83,7 +83,7 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 
 // policyIncludesDelete reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored
 // policy may differ from it, for example if a native client has made the topic compacted.
-func policyIncludesDelete(t *coord.Topic) bool {
+func policyIncludesDelete(t *port.Topic) bool {
 	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicyConfig]
 	return !named || strings.Contains(policy, "delete")
 }

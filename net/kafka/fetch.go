@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
@@ -113,8 +113,8 @@ func fetchParamsOf(p *kmsg.FetchRequestTopicPartition) partitionFetchParams {
 // isBeyondEnd sends.
 type engineWaitGroup struct{ sync.WaitGroup }
 
-func (g *engineWaitGroup) ReadDone(*engine.Read)   { g.Done() }
-func (g *engineWaitGroup) Appended(*engine.Append) { g.Done() }
+func (g *engineWaitGroup) ReadDone(*engine.Read) { g.Done() }
+func (g *engineWaitGroup) Appended(*port.Append) { g.Done() }
 
 func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	f, resp := &c.fetcher, kmsg.NewPtrFetchResponse()
@@ -466,11 +466,11 @@ func (c *conn) maxBorrowedReads() int {
 
 // isBeyondEnd reports whether a sequence is greater than the next one that the partition will assign. It asks the
 // shard, because producers may already have been told of offsets that reads do not return yet.
-func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
+func (c *conn) isBeyondEnd(t *port.Topic, partition uint16, sequence uint64) bool {
 	var g engineWaitGroup
 	g.Add(1)
 	// An append without a batch stores nothing, and only reports the partition's last sequences.
-	probe := engine.Append{Topic: t, Partition: partition, Sink: &g}
+	probe := port.Append{Topic: t, Partition: partition, Sink: &g}
 	c.ensureIngress().Append(&probe)
 	c.flushIngress()
 	g.Wait()

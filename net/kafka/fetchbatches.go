@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
@@ -26,7 +26,7 @@ type batchList struct {
 	buf *[]byte // the pooled buffer that backs Batches.OwnedBytes
 	// borrowedReads are the engine's read buffers that contain borrowed bodies. listenerBorrowCount points to the
 	// number of such buffers that the whole listener holds.
-	borrowedReads       []coord.Releaser
+	borrowedReads       []port.Releaser
 	listenerBorrowCount *atomic.Int32
 	// fileRanges are the file ranges that contain bodies. fileEndSequence is the sequence after the last batch in those
 	// ranges.

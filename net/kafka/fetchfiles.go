@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 )
 
 // unverifiedSentRanges has, for each partition, the last range of batches that a connection sent directly from segment
@@ -17,7 +17,7 @@ type unverifiedSentRanges map[partitionKey]sentRange
 
 // sentRange is the sequences from first up to, but not including, end.
 type sentRange struct {
-	topic      *coord.Topic
+	topic      *port.Topic
 	first, end uint64
 }
 

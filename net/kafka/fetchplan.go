@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -70,7 +70,7 @@ func (l *fetchPlan) resume(c *conn, req *kmsg.FetchRequest) {
 func (l *fetchPlan) activate(c *conn, req *kmsg.FetchRequest, due []*sessionPartition) {
 	// If the connection is cancelled, the Fetch still needs a result for each partition. It ends at its next wait.
 	_ = c.growRequestMemory(l.bytes() + len(due)*activePartitionBytes - int(c.fetcher.waitingMemory.bytes))
-	var t *coord.Topic
+	var t *port.Topic
 	var code int16
 	for i, p := range due {
 		if i == 0 || p.topic != due[i-1].topic {
@@ -83,7 +83,7 @@ func (l *fetchPlan) activate(c *conn, req *kmsg.FetchRequest, due []*sessionPart
 
 // planPartition makes p active, or parks it if the connection has a watch at its position. t and code come from
 // resolveFetchTopic.
-func (l *fetchPlan) planPartition(c *conn, p *sessionPartition, t *coord.Topic, code int16, uncommitted bool) {
+func (l *fetchPlan) planPartition(c *conn, p *sessionPartition, t *port.Topic, code int16, uncommitted bool) {
 	f, asked := &c.fetcher, &p.fetchParams
 	code = c.checkPartition(t, code, asked.partition, asked.leaderEpoch)
 	if code == 0 && (asked.offset < 0 || int64(asked.lastFetchedEpoch) > int64(c.LeaderEpoch())) {

@@ -3,7 +3,7 @@ package kafka
 import (
 	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -17,7 +17,7 @@ type topicNameCache struct {
 
 // topicNamesByID maps the Kafka topic ids of one registry to topic names.
 type topicNamesByID struct {
-	registry  *coord.Registry
+	registry  *port.Registry
 	clusterID [16]byte
 	byID      map[[16]byte]string
 }
@@ -48,7 +48,7 @@ func (d *topicNameCache) nameOfID(c *api.Call, id [16]byte) string {
 }
 
 // resolveFetchTopic finds a topic of a Fetch, or returns the error code.
-func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*coord.Topic, int16) {
+func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*port.Topic, int16) {
 	if version < firstFetchWithTopicIDs {
 		return c.fetcher.followerFetch.resolveTopic(c, asked.name)
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -44,7 +44,7 @@ func (f *followerFetch) begin(c *conn, req *kmsg.FetchRequest) {
 }
 
 // resolveTopic authorizes a read and finds the topic. Unlike topicOnLeader, it also succeeds on a serving follower.
-func (f *followerFetch) resolveTopic(c *conn, name string) (*coord.Topic, int16) {
+func (f *followerFetch) resolveTopic(c *conn, name string) (*port.Topic, int16) {
 	switch {
 	case !f.serving:
 		return c.topicOnLeader(name, access.Read)

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -62,7 +62,7 @@ type follower struct {
 }
 
 func (f *follower) View() engine.View {
-	return engine.View{Registry: new(coord.Registry), Refilling: f.refilling.Load(), Leader: int(f.leaderID.Load())}
+	return engine.View{Registry: new(port.Registry), Refilling: f.refilling.Load(), Leader: int(f.leaderID.Load())}
 }
 
 func startFollower(t *testing.T, o Options) *follower {

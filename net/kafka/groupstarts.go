@@ -1,13 +1,13 @@
 package kafka
 
 import (
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
 // readPartitionEnd implements api.Call.ReadPartitionEnd.
-func readPartitionEnd(c *conn, t *coord.Topic, partition int32) (end int64, ok bool) {
+func readPartitionEnd(c *conn, t *port.Topic, partition int32) (end int64, ok bool) {
 	e := partitionExtent{topic: t, partition: api.LocalPartition(t, partition)}
 	c.readExtent(&e)
 	return int64(e.lastSequence), e.errorCode == 0

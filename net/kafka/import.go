@@ -5,9 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -105,6 +105,6 @@ func (b *producedBatch) decodeImportEntry(c *api.Call) (code int16, text string)
 	case entry.Gap > 0 && len(b.records) > 0:
 		return importwire.ErrMalformed, "the import entry has both a gap and records: send them as two entries"
 	}
-	b.Import = engine.Import{First: uint64(entry.Offset) + 1, TimeMs: uint64(max(entry.TimeMs, 0)), Gap: entry.Gap}
+	b.Import = port.Import{First: uint64(entry.Offset) + 1, TimeMs: uint64(max(entry.TimeMs, 0)), Gap: entry.Gap}
 	return 0, ""
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -391,7 +391,7 @@ func TestImport_OnlyTheImporterWritesUntilItFinishes(t *testing.T) {
 	c.expect(produceRequest("t", 0, encode("none", values("x"))), kerr.NotEnoughReplicas)
 	c.expect(p.add("t"), kerr.UnknownTopicOrPartition)
 	if _, err := publisher.Request(protocol.OpPub, publish); !errors.Is(err, protocol.CodeBackpressure) ||
-		!strings.Contains(err.Error(), engine.ImportingText) {
+		!strings.Contains(err.Error(), waits.ImportingText) {
 		t.Errorf("a native publish: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(l.ctx(), 300*time.Millisecond) // the client retries until then

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -133,7 +133,7 @@ func (f *incrementalFetch) abandon(cache *sessionCache) {
 // resolveTopic finds a topic of the request, or returns the error code. An unknown topic id closes the session. A
 // client that tracks topics by name might never remove that id from the session, and its error would make every later
 // request respond without waiting.
-func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
+func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*port.Topic, int16) {
 	t, code := c.resolveFetchTopic(req.Version, ref)
 	if code != 0 && !isFullFetch(req) && f.session.usesTopicIDs && c.s.topicNameCache.nameOfID(&c.Call, ref.id) == "" {
 		c.s.fetchSessions.close(f.session.user, f.session.id)

@@ -1,14 +1,14 @@
 package kafka
 
 import (
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // newTopicKeyHash returns the key hash of a topic that a Kafka client creates or imports. It is that of Kafka's Java
 // client, once the feature level can store it.
-func newTopicKeyHash(registry *coord.Registry) protocol.KeyHash {
+func newTopicKeyHash(registry *port.Registry) protocol.KeyHash {
 	if feature.Level(registry.FeatureLevel()) < feature.KeyHash.Level {
 		return protocol.KeyHashFNV1a
 	}

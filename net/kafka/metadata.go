@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -61,16 +61,16 @@ func (c *conn) encodedClusterID() string {
 }
 
 // topicUUID returns a topic's Kafka id, which no later topic reuses. It is zero until the cluster has an id.
-func (c *conn) topicUUID(t *coord.Topic) [16]byte {
+func (c *conn) topicUUID(t *port.Topic) [16]byte {
 	return api.LocalTopicID(&c.View, t)
 }
 
 // visibleTopics returns the topics that the caller may know of.
-func (c *conn) visibleTopics() []*coord.Topic {
+func (c *conn) visibleTopics() []*port.Topic {
 	if c.View.Registry == nil {
 		return nil
 	}
-	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool {
+	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *port.Topic) bool {
 		return !api.IsTopicVisible(c.View.Registry, t) || !c.SeesTopic(t.Name)
 	})
 }
@@ -84,7 +84,7 @@ func (c *conn) visibleTopicName(id [16]byte) string {
 }
 
 // visibleTopic returns a topic if the caller may know of it, or nil.
-func (c *conn) visibleTopic(name string) *coord.Topic {
+func (c *conn) visibleTopic(name string) *port.Topic {
 	if t, _ := c.Topic(name); t != nil && c.SeesTopic(name) {
 		return t
 	}
@@ -201,7 +201,7 @@ func (c *conn) describeTopicByName(ctx context.Context, name string, create bool
 	return c.describeTopic(t, where)
 }
 
-func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.MetadataResponseTopic {
+func (c *conn) describeTopic(t *port.Topic, where brokerSnapshot) kmsg.MetadataResponseTopic {
 	if t.Route != nil {
 		return describeSpreadTopic(&c.View, t, &where.layout)
 	}
@@ -305,7 +305,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	dir := kmsg.NewDescribeLogDirsResponseDir()
 	dir.Dir = "data_dir"
 	asked := map[string][]int32{}
-	var topics []*coord.Topic
+	var topics []*port.Topic
 	for _, named := range req.Topics {
 		if _, again := asked[named.Topic]; !again {
 			if t := c.visibleTopic(named.Topic); t != nil {

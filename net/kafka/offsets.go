@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
@@ -30,7 +30,7 @@ const sequencePastAnyEnd = math.MaxInt64
 
 // partitionExtent is the range of a partition's committed sequences.
 type partitionExtent struct {
-	topic                        *coord.Topic
+	topic                        *port.Topic
 	partition                    uint16
 	oldestSequence, lastSequence uint64
 	committedSequence            uint64 // the last committed sequence, stable or not

@@ -1,7 +1,7 @@
 package kafka
 
 import (
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -17,13 +17,13 @@ type partitionKey struct {
 	topicID, partition uint16
 }
 
-func partitionKeyOf(t *coord.Topic, partition uint16) partitionKey {
+func partitionKeyOf(t *port.Topic, partition uint16) partitionKey {
 	return partitionKey{t.Incarnation, t.ID, partition}
 }
 
 // topicOnLeader finds a topic for a request that only the leader serves. Authorization comes first, so that a refusal
 // does not tell whether the topic exists.
-func (c *conn) topicOnLeader(name string, action access.Action) (*coord.Topic, int16) {
+func (c *conn) topicOnLeader(name string, action access.Action) (*port.Topic, int16) {
 	switch {
 	case !c.May(access.Need{Action: action, Topic: name}):
 		return nil, api.ErrTopicAuthorizationFailed
@@ -35,7 +35,7 @@ func (c *conn) topicOnLeader(name string, action access.Action) (*coord.Topic, i
 
 // checkPartition validates a partition and a leader epoch. t and code come from topicOnLeader. If it returns 0,
 // api.LocalPartition gives the partition's number in t.
-func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch int32) int16 {
+func (c *conn) checkPartition(t *port.Topic, code int16, partition, leaderEpoch int32) int16 {
 	switch {
 	case code != 0:
 		return code

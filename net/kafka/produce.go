@@ -10,13 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -69,7 +70,7 @@ var producedBatchLists listPool[producedBatch]
 
 // producedBatch is the part of a request for one partition.
 type producedBatch struct {
-	engine.Append
+	port.Append
 	topic             string
 	partition         int32
 	records           []byte // in the frame
@@ -177,7 +178,7 @@ func (r *pendingProduce) decode(body wireReader) error {
 func (r *pendingProduce) submit() {
 	c, inflatable := r.conn, maxInflatedBytes
 	r.engine = c.View.Engine
-	var topic *coord.Topic
+	var topic *port.Topic
 	var code int16
 	var text string
 	var waiting []*producedBatch // the batches from the first one whose partition is not in the transaction yet
@@ -243,7 +244,7 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	c.socket.queuedBytes += max(b.wireBytes, b.decompressedBytes/2)
 }
 
-func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
+func (r *pendingProduce) checkTopic(name string) (t *port.Topic, code int16, text string) {
 	switch t, code = r.conn.topicOnLeader(name, access.Publish); {
 	case r.acks < acksAll || r.acks > 1:
 		return nil, api.ErrInvalidRequiredAcks, "acks must be -1, 0 or 1"
@@ -255,14 +256,14 @@ func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, te
 
 // prepareAppend fills in b.Append, or returns why the batch is refused. *inflatable is how many more bytes the request
 // may decompress to.
-func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
+func (c *conn) prepareAppend(b *producedBatch, t *port.Topic, inflatable *int) (code int16, text string) {
 	b.Topic, b.Partition = t, api.LocalPartition(t, b.partition)
 	if b.imported {
 		if code, text = b.decodeImportEntry(&c.Call); code != 0 || b.Import.Gap > 0 {
 			return code, text
 		}
 	} else if t.Settings.Import.Copying() {
-		return api.ErrNotEnoughReplicas, engine.ImportingText
+		return api.ErrNotEnoughReplicas, waits.ImportingText
 	}
 	if err := c.convertRecords(b, t, inflatable); err != nil {
 		return batchErrorCode(err), err.Error()
@@ -273,7 +274,7 @@ func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) 
 // convertRecords verifies b.records and converts them to the stored format. The topic's limits on batch size and
 // timestamps do not apply to an imported batch, because the source cluster has already accepted it. Nor do its headers
 // delay it.
-func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
+func (c *conn) convertRecords(b *producedBatch, t *port.Topic, inflatable *int) error {
 	records := b.records
 	b.wireBytes, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytesConfig); text != "" && !b.imported {
@@ -324,13 +325,13 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	b.Flags = p.RecordFlags(b.usesAppendTime)
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit
-		b.Producer = engine.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}
+		b.Producer = port.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}
 	}
 	return nil
 }
 
-// Appended implements engine.AppendSink.
-func (r *pendingProduce) Appended(a *engine.Append) {
+// Appended implements port.AppendSink.
+func (r *pendingProduce) Appended(a *port.Append) {
 	if a != nil {
 		a.Batch = nil
 		if a.Code != 0 {
@@ -447,7 +448,7 @@ func batchErrorCode(err error) int16 {
 	return api.ErrInvalidRecord
 }
 
-func appendErrorCode(a *engine.Append) int16 {
+func appendErrorCode(a *port.Append) int16 {
 	if a.Uncertain {
 		return api.ErrRequestTimedOut
 	}

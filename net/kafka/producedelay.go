@@ -6,7 +6,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -38,7 +38,7 @@ func (c *conn) scheduleBatch(b *producedBatch, p *record.ProducedBatch) error {
 
 var (
 	splitters      = sync.Pool{New: func() any { return new(record.Splitter) }}
-	batchPartLists listPool[engine.BatchPart]
+	batchPartLists listPool[port.BatchPart]
 )
 
 // splitBatch owns the parts of a batch whose messages are due at different times.
@@ -57,7 +57,7 @@ type splitBatch struct {
 
 // makeParts fills in b.Parts, or returns why the batch is refused. It may wait for memory.
 func (s *splitBatch) makeParts(r *pendingProduce, b *producedBatch) (code int16, text string) {
-	listBytes := s.plan.PartCount * int(unsafe.Sizeof(engine.BatchPart{}))
+	listBytes := s.plan.PartCount * int(unsafe.Sizeof(port.BatchPart{}))
 	memory, err := r.conn.awaitMemory(forSplitBatches, bufferCapacity(s.plan.MaxBytes)+listBytes)
 	if err != nil {
 		return api.ErrNotEnoughReplicas, "the connection is closing"
@@ -82,18 +82,18 @@ func (s *splitBatch) split(b *producedBatch) error {
 	}
 	splitter := splitters.Get().(*record.Splitter)
 	defer splitters.Put(splitter)
-	return splitter.Split(&s.plan, b.Batch, *s.buffer, scratch, func(part []byte, schedule engine.Schedule) {
-		b.Parts = append(b.Parts, engine.BatchPart{Batch: part, Schedule: schedule})
+	return splitter.Split(&s.plan, b.Batch, *s.buffer, scratch, func(part []byte, schedule batch.Schedule) {
+		b.Parts = append(b.Parts, port.BatchPart{Batch: part, Schedule: schedule})
 	})
 }
 
-// Appended implements engine.AppendSink.
-func (s *splitBatch) Appended(a *engine.Append) {
+// Appended implements port.AppendSink.
+func (s *splitBatch) Appended(a *port.Append) {
 	s.release(a)
 	s.pendingProduce.Appended(a)
 }
 
-func (s *splitBatch) release(a *engine.Append) {
+func (s *splitBatch) release(a *port.Append) {
 	batchPartLists.put(a.Parts)
 	putBuffer(s.buffer)
 	a.Parts, s.buffer = nil, nil

@@ -3,7 +3,7 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -70,7 +70,7 @@ func (c *conn) countDescribedPartitions(req *kmsg.MetadataRequest) (n int) {
 			n += int(api.TotalPartitionCount(t))
 		}
 	}
-	seen := map[*coord.Topic]bool{}
+	seen := map[*port.Topic]bool{}
 	for _, asked := range req.Topics {
 		name := c.s.topicNameCache.nameOfID(&c.Call, asked.TopicID)
 		if name == "" && asked.Topic != nil {

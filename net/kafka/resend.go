@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
@@ -56,7 +56,7 @@ func lookUpBatch(e *engine.Engine, b *producedBatch, sequence, limit uint64) (st
 }
 
 // readRecords passes some records to visit, which borrows them. The first one holds the given committed sequence.
-func readRecords(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64, visit func([]byte)) int16 {
+func readRecords(e *engine.Engine, t *port.Topic, partition uint16, sequence uint64, visit func([]byte)) int16 {
 	var done engineWaitGroup
 	done.Add(1)
 	r := engine.Read{

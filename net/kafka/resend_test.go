@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -87,7 +88,7 @@ func TestConfirmResend_FindsBatchesWithinAJoinedRun(t *testing.T) {
 	}
 	b.restart()
 	topic, _ := b.View().Registry.ByName("t")
-	resend := producedBatch{Append: engine.Append{Topic: topic}}
+	resend := producedBatch{Append: port.Append{Topic: topic}}
 	resend.Doubt.Spans = slices.Grow(resend.Doubt.Spans, 1)[:1]
 	resend.Doubt.Spans[0].First, resend.Doubt.Spans[0].Last, resend.Doubt.Batches = 1, 20, 5
 	for resend.First = 1; resend.First <= 20; resend.First++ {

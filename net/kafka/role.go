@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -30,7 +30,7 @@ type roleCache struct {
 	latest   atomic.Pointer[observedRole]
 	joinFile joinFile
 	// memberRegistry is the latest registry in which the replica group was a member, or nil.
-	memberRegistry atomic.Pointer[coord.Registry]
+	memberRegistry atomic.Pointer[port.Registry]
 }
 
 // observedRole is a role, and the version of the member list in which it was found.

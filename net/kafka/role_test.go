@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -118,7 +118,7 @@ func TestRole_ANodeWithoutDataNeverUsesAnotherGroupsBrokerIDs(t *testing.T) {
 		if leader == g.secondary { // a follower of the home responds with its own list of nodes
 			expectHome("during a reopen")
 		}
-		n.view.Store(&engine.View{Registry: new(coord.Registry), Refilling: true})
+		n.view.Store(&engine.View{Registry: new(port.Registry), Refilling: true})
 		c.expectOutcome("during a refill", fetch, fetchOutcome{0, leaderID, 0})
 	}
 }
@@ -170,7 +170,7 @@ func TestRole_AFollowerThatMissedTheJoinListsNoPartitions(t *testing.T) {
 	leader := startBroker(t, Options{Nodes: threeNodes, Cluster: peers})
 	leader.dial().create("clicks", 1)
 	dir := filepath.Join(t.TempDir(), "data")
-	startCutOff := func(data *coord.Registry) *closedNode {
+	startCutOff := func(data *port.Registry) *closedNode {
 		n := startClosedNode(t, leader, "", dir)
 		n.cutOff.Store(true)
 		n.alone.Store(true)

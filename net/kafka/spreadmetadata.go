@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
@@ -50,7 +50,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l net.Listener) homelink.Addre
 }
 
 // describeSpreadTopic returns the home's metadata for a spread topic.
-func describeSpreadTopic(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
+func describeSpreadTopic(v *engine.View, t *port.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, api.LocalTopicID(v, t)
 	if v.Writable && api.OwnsPartitionCount(v, t) {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
@@ -20,14 +20,14 @@ const (
 var errFutureTimestamp = errors.New("a timestamp is too far in the future")
 
 // usesAppendTime reports whether a topic's messages carry the time at which they were stored.
-func usesAppendTime(t *coord.Topic) bool {
+func usesAppendTime(t *port.Topic) bool {
 	return t.Settings.Kafka.Get("message.timestamp.type") == "LogAppendTime"
 }
 
 // checkTimeAhead returns an error if a batch's largest timestamp is further ahead of the clock than the topic's
 // maxTimeAheadConfig allows. The limit exists because one message from the future closes a stream processor's windows,
 // and the processor then drops the following messages as late.
-func checkTimeAhead(t *coord.Topic, latestMs int64, clock *wallclock.Clock) error {
+func checkTimeAhead(t *port.Topic, latestMs int64, clock *wallclock.Clock) error {
 	limit := maxTimeAheadMs(t)
 	if now := clock.Confirmed().UnixMilli(); latestMs > now && latestMs-now > limit && !usesAppendTime(t) {
 		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
@@ -37,7 +37,7 @@ func checkTimeAhead(t *coord.Topic, latestMs int64, clock *wallclock.Clock) erro
 }
 
 // maxTimeAheadMs returns the value of maxTimeAheadConfig that applies to a topic.
-func maxTimeAheadMs(t *coord.Topic) int64 {
+func maxTimeAheadMs(t *port.Topic) int64 {
 	if text := t.Settings.Kafka.Get(maxTimeAheadConfig); text != "" {
 		if limit, err := strconv.ParseInt(text, 10, 64); err == nil {
 			return limit

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -135,7 +135,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 			continue
 		}
 		answered[out.Topic] = true
-		t, r := (*coord.Topic)(nil), duplicateTopicRefusal
+		t, r := (*port.Topic)(nil), duplicateTopicRefusal
 		if !twice[out.Topic] {
 			t, r = c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
 		}
@@ -155,7 +155,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 }
 
 // createTopic returns the new topic. Its id is 0 if it was only validated, or has been deleted again.
-func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestTopic, validateOnly bool) (*coord.Topic, refusal) {
+func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestTopic, validateOnly bool) (*port.Topic, refusal) {
 	name := asked.Topic
 	if r := c.checkManageTopic(name); r.code != 0 {
 		return nil, r
@@ -187,7 +187,7 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	}
 	settings = settings.FollowPolicy(metadata.TopicSettings{})
 	settings.KeyHash = newTopicKeyHash(c.View.Registry)
-	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
+	t := &port.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {
 		return t, refusal{}
 	}
@@ -248,7 +248,7 @@ func (c *conn) areDistinctNodes(ids []int32) bool {
 }
 
 // autoCreateTopic creates a topic for a Metadata request.
-func (c *conn) autoCreateTopic(ctx context.Context, name string) (*coord.Topic, int16) {
+func (c *conn) autoCreateTopic(ctx context.Context, name string) (*port.Topic, int16) {
 	_, r := c.createTopic(ctx, &kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}, false)
 	if t, _ := c.Topic(name); t != nil {
 		return t, 0

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -35,7 +35,7 @@ type accessRig struct {
 	secure *tls.Config
 
 	state   sync.Mutex
-	topics  map[uint16]*coord.Topic
+	topics  map[uint16]*port.Topic
 	reached []job
 	reply   []byte // to the next request, in place of OK; empty for none at all
 	log     bytes.Buffer
@@ -44,7 +44,7 @@ type accessRig struct {
 // newAccessRig takes the JSON members of each user by name. A user's token is its name, and the token "static" has full
 // rights.
 func newAccessRig(t *testing.T, users map[string]string, withTLS bool, changes ...func(*Options)) *accessRig {
-	r := &accessRig{fakeEngine: newFakeEngine(1), t: t, topics: map[uint16]*coord.Topic{
+	r := &accessRig{fakeEngine: newFakeEngine(1), t: t, topics: map[uint16]*port.Topic{
 		ordersID: {Name: "orders.eu"}, payrollID: {Name: "payroll"}, lettersID: {Name: "$dlq.billing"},
 	}}
 	r.hold = func(job) bool { return false } // some requests stay unanswered
@@ -153,7 +153,7 @@ func (r *accessRig) takeLog() string {
 	return r.log.String()
 }
 
-func (r *accessRig) TopicByID(id uint16) (*coord.Topic, bool) {
+func (r *accessRig) TopicByID(id uint16) (*port.Topic, bool) {
 	r.state.Lock()
 	defer r.state.Unlock()
 	t, ok := r.topics[id]
@@ -162,29 +162,29 @@ func (r *accessRig) TopicByID(id uint16) (*coord.Topic, bool) {
 
 func (*accessRig) Handshake() protocol.ConnectResult { return offered }
 func (r *accessRig) NewIngress() Ingress             { return r }
-func (*accessRig) ClientClosed(coord.Client)         {}
-func (*accessRig) Interrupt(coord.Client)            {}
+func (*accessRig) ClientClosed(port.Client)          {}
+func (*accessRig) Interrupt(port.Client)             {}
 func (*accessRig) Flush() bool                       { return false }
 func (*accessRig) Lend()                             {}
 
 // Publish records the topic id as the payload, and so does PublishBatch.
-func (r *accessRig) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (r *accessRig) Publish(c port.Client, req uint64, p *protocol.Pub) {
 	r.Request(c, req, protocol.OpPub, binary.BigEndian.AppendUint16(nil, p.TopicID))
 }
 
-func (r *accessRig) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+func (r *accessRig) PublishOwned(c port.Client, req uint64, p *protocol.Pub, own port.Releaser) {
 	r.Publish(c, req, p)
 	own.Release()
 }
 
-func (r *accessRig) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+func (r *accessRig) PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser) {
 	r.Request(c, req, protocol.OpPubBatch, binary.BigEndian.AppendUint32(nil, p.TopicID))
 	if own != nil {
 		own.Release()
 	}
 }
 
-func (r *accessRig) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+func (r *accessRig) Request(c port.Client, req uint64, op protocol.Op, payload []byte) {
 	r.state.Lock()
 	r.reached = append(r.reached, job{c: c, req: req, op: op, payload: bytes.Clone(payload)})
 	reply := r.reply

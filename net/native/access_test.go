@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -44,7 +44,7 @@ func TestAccess_AReusedTopicIDIsCheckedAgain(t *testing.T) {
 	p := r.login(transportTCP, "publisher")
 	r.want(p, pubOrders, 0)
 	r.state.Lock()
-	r.topics[ordersID] = &coord.Topic{Name: "secret", Incarnation: 1}
+	r.topics[ordersID] = &port.Topic{Name: "secret", Incarnation: 1}
 	r.state.Unlock()
 	p.send(pubOrders)
 	if text := p.expectErr(denied, protocol.OpPub); strings.Contains(text, "secret") {
@@ -223,19 +223,19 @@ func TestQuota_RefusesPublishesAndPausesDeliveries(t *testing.T) {
 	r.want(second, wire(&protocol.PubOnce{TopicID: ordersID, Messages: once}), protocol.CodeQuotaExceeded)
 	r.want(r.login(transportTCP, "other"), pubOrders, 0)
 
-	if c.Outstanding() > coord.OutboundPause {
+	if c.Outstanding() > port.OutboundPause {
 		t.Fatal("deliveries are paused before there were any")
 	}
 	msg := msgFrame(1, 1000)
 	c.Push(msg)
 	c.Flush()
 	p.expect(msg)
-	if c.Outstanding() <= coord.OutboundPause {
+	if c.Outstanding() <= port.OutboundPause {
 		t.Fatal("deliveries are not paused over the quota")
 	}
 	r.want(p, wire(&protocol.Heartbeat{}), 0)
 	r.setUsers(map[string]string{"slow": grants})
-	if wait(t, "deliveries resume", r.writable) != c || c.Outstanding() > coord.OutboundPause {
+	if wait(t, "deliveries resume", r.writable) != c || c.Outstanding() > port.OutboundPause {
 		t.Error("the connection is still paused")
 	}
 	r.want(second, pubOrders, 0)

@@ -11,7 +11,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
@@ -29,7 +29,7 @@ const (
 	phaseLinger                      // output is sent and shut down; waiting for the client to close
 )
 
-// conn is one client connection. It implements coord.Client.
+// conn is one client connection. It implements port.Client.
 type conn struct {
 	id        uint64
 	addr      string // the client's address
@@ -117,7 +117,7 @@ type conn struct {
 	mu                    sync.Mutex
 	closed                bool
 	lastFrameQueued       bool // the last frame is queued; later output is dropped
-	outputAbovePauseLimit bool // queuedOutputBytes exceeded coord.OutboundPause, so ClientWritable is due when it falls
+	outputAbovePauseLimit bool // queuedOutputBytes exceeded port.OutboundPause, so ClientWritable is due when it falls
 	// finalError is the ERR that ends the connection. It is the response to request finalErrorReq.
 	finalError           []byte
 	finalErrorReq        uint64
@@ -127,19 +127,19 @@ type conn struct {
 	pendingSubs          []pendingSubscription // subscriptions whose SUB response is not queued yet
 }
 
-var _ coord.Client = (*conn)(nil)
+var _ port.Client = (*conn)(nil)
 
-// ID implements coord.Client.
+// ID implements port.Client.
 func (c *conn) ID() uint64 { return c.id }
 
 // Serial returns a number that orders the opening of the connection relative to topic deletions; see
-// coord.Topic.RefuseStale.
+// port.Topic.RefuseStale.
 func (c *conn) Serial() uint64 { return c.id }
 
-// Addr implements coord.Client.
+// Addr implements port.Client.
 func (c *conn) Addr() string { return c.addr }
 
-// Pulls implements coord.Client.
+// Pulls implements port.Client.
 func (c *conn) Pulls() *atomic.Int32 { return &c.waitingPulls }
 
 // Mixed reports whether the connection has published or read. Delivery loops do not delay the commit of such a
@@ -158,15 +158,15 @@ func (c *conn) notePublishOrRead(op protocol.Op) {
 	}
 }
 
-// Outstanding implements coord.Client. It includes responses, which share the socket with deliveries. A connection
+// Outstanding implements port.Client. It includes responses, which share the socket with deliveries. A connection
 // whose deliveries are paused appears full.
 func (c *conn) Outstanding() int {
 	n := int(c.queuedOutputBytes.Load())
-	if n <= coord.OutboundPause && c.pauseForMemory(n) {
-		return coord.OutboundPause + 1
+	if n <= port.OutboundPause && c.pauseForMemory(n) {
+		return port.OutboundPause + 1
 	}
 	if c.pauseDeliveries() {
-		return max(n, coord.OutboundPause+1)
+		return max(n, port.OutboundPause+1)
 	}
 	return n
 }
@@ -192,7 +192,7 @@ func (c *conn) pauseForMemory(queued int) bool {
 	return true
 }
 
-// AdmitOutput implements the engine's optional interface for frames above coord.LargeOutput.
+// AdmitOutput implements the engine's optional interface for frames above port.LargeOutput.
 func (c *conn) AdmitOutput(bytes int) bool {
 	c.mu.Lock()
 	admitted := c.closed || c.lastFrameQueued || c.outputAccount.admit(bytes)
@@ -219,7 +219,7 @@ func (c *conn) advanceOutputTurn() {
 	}
 }
 
-// Complete implements coord.Client.
+// Complete implements port.Client.
 func (c *conn) Complete(req uint64, frame []byte) {
 	c.srv.refusals.NoteResponse(frame)
 	frame = c.responseObservers.observeResponse(req, frame)
@@ -232,7 +232,7 @@ func (c *conn) Complete(req uint64, frame []byte) {
 	c.mu.Unlock()
 }
 
-// CompleteRun implements coord.Client.
+// CompleteRun implements port.Client.
 func (c *conn) CompleteRun(req uint64, frames []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -248,7 +248,7 @@ func (c *conn) CompleteRun(req uint64, frames []byte, size int) {
 	c.queueReadyResponses()
 }
 
-// CompleteLast implements coord.Client.
+// CompleteLast implements port.Client.
 func (c *conn) CompleteLast(req uint64, frame []byte) {
 	frame = c.responseObservers.observeResponse(req, frame)
 	c.mu.Lock()
@@ -298,7 +298,7 @@ func (c *conn) finalErrorQueued() bool {
 func (c *conn) updateAndLimitOutput() {
 	bytes, copied := c.queuedBytes()
 	c.queuedOutputBytes.Store(int64(bytes))
-	if bytes > coord.OutboundPause {
+	if bytes > port.OutboundPause {
 		c.outputAbovePauseLimit = true
 	}
 	c.updateOutboundTotal(outboundCountStepBytes)
@@ -337,7 +337,7 @@ func (s *Server) copyableBytes() int {
 	return int(min(s.outboundCeiling(), s.opts.OutboundBytes)/4*3 - s.outboundBytes.Load())
 }
 
-// Push implements coord.Client.
+// Push implements port.Client.
 func (c *conn) Push(frames []byte) {
 	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
@@ -348,8 +348,8 @@ func (c *conn) Push(frames []byte) {
 	c.mu.Unlock()
 }
 
-// PushOwned implements coord.Client.
-func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
+// PushOwned implements port.Client.
+func (c *conn) PushOwned(frames []byte, owner port.Releaser) {
 	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
 	gone := c.closed || c.lastFrameQueued
@@ -363,8 +363,8 @@ func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 	}
 }
 
-// PushValue implements coord.Client. It queues a copy of head, directly followed by value, which is not copied.
-func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
+// PushValue implements port.Client. It queues a copy of head, directly followed by value, which is not copied.
+func (c *conn) PushValue(head, value []byte, owner port.Releaser) {
 	c.chargeConsumeQuota(len(head) + len(value))
 	c.mu.Lock()
 	gone := c.closed || c.lastFrameQueued
@@ -380,7 +380,7 @@ func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 	}
 }
 
-// Flush implements coord.Client.
+// Flush implements port.Client.
 func (c *conn) Flush() {
 	// A posted connection needs no flush: the loop clears postedToLoop before it writes, so it will see this output.
 	if c.postedToLoop.Load() || c.sendBatchMembership.postponeFlush() || c.tryDirectWrite() {
@@ -396,7 +396,7 @@ func (c *conn) postToLoop() {
 	}
 }
 
-// Shut implements coord.Client. Responses that are not ready are never sent.
+// Shut implements port.Client. Responses that are not ready are never sent.
 func (c *conn) Shut(code protocol.ErrorCode, op protocol.Op, text string) {
 	c.mu.Lock()
 	if !c.closed && !c.lastFrameQueued {

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 )
 
 // A goroutine that flushes a connection writes small output to the socket itself. Going through the event loop costs
@@ -47,7 +47,7 @@ func (c *conn) tryDirectWrite() bool {
 	}
 	sent, _ := c.writev(iov) // the loop gets any error again on its own write, and handles it
 	if sent > 0 {
-		var owners [maxDirectWriteIovecs]coord.Releaser
+		var owners [maxDirectWriteIovecs]port.Releaser
 		c.dequeueSentBytes(sent, &c.srv.sentBytes.borrowed, owners[:0])
 	}
 	return sent == n
@@ -55,7 +55,7 @@ func (c *conn) tryDirectWrite() bool {
 
 // dequeueSentBytes removes sent bytes from the queue and releases their owners, with done as scratch space. Bytes that
 // were not copied into the queue are added to uncopied. writeMu is held.
-func (c *conn) dequeueSentBytes(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
+func (c *conn) dequeueSentBytes(sent int, uncopied *atomic.Uint64, done []port.Releaser) []port.Releaser {
 	writable := false
 	c.mu.Lock()
 	copied := c.out.unsentCopiedBytes
@@ -64,7 +64,7 @@ func (c *conn) dequeueSentBytes(sent int, uncopied *atomic.Uint64, done []coord.
 	c.updateOutboundTotal(outboundCountStepBytes)
 	left, _ := c.queuedBytes()
 	c.queuedOutputBytes.Store(int64(left))
-	if c.outputAbovePauseLimit && left <= coord.OutboundPause/2 {
+	if c.outputAbovePauseLimit && left <= port.OutboundPause/2 {
 		c.outputAbovePauseLimit, writable = false, true
 	}
 	c.mu.Unlock()

@@ -5,7 +5,7 @@
 // # Goroutines
 //
 // A few event loops (gnet) own the connections; there is no goroutine per connection. "The loop" in this package means
-// the event loop that owns the connection. Other goroutines call the methods of coord.Client, which use the state that
+// the event loop that owns the connection. Other goroutines call the methods of port.Client, which use the state that
 // conn.mu guards and may write small output to the socket (direct.go), and those marked "Any goroutine".
 //
 // gnet polls and makes the first read of each event; see readblock.go for further reads. This package does four things

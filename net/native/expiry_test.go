@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testissuer"
@@ -88,7 +88,7 @@ func TestExpiry_ASuspendedConnectionMayOnlySettleAndRenew(t *testing.T) {
 		}
 	}
 	c := r.srv.registry.list()[0]
-	if c.Outstanding() <= coord.OutboundPause {
+	if c.Outstanding() <= port.OutboundPause {
 		t.Error("deliveries go on")
 	}
 	r.reauth(p, r.id.Sign("shop", nil), 0)

@@ -16,14 +16,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // job is a request as the fake engine keeps it.
 type job struct {
-	c       coord.Client
+	c       port.Client
 	req     uint64
 	op      protocol.Op
 	seq     uint64 // PUB: producer_seq, echoed as the sequence
@@ -41,9 +41,9 @@ type fakeEngine struct {
 	onPub func(value []byte)
 
 	closed     atomic.Int64
-	writable   chan coord.Client
-	gone       chan coord.Client
-	interrupts chan coord.Client
+	writable   chan port.Client
+	gone       chan port.Client
+	interrupts chan port.Client
 	owned      atomic.Int64
 	released   atomic.Int64
 	mu         sync.Mutex
@@ -54,9 +54,9 @@ type fakeEngine struct {
 func newFakeEngine(workers int) *fakeEngine {
 	e := &fakeEngine{
 		work:       make(chan []job, 1024),
-		writable:   make(chan coord.Client, 1024),
-		gone:       make(chan coord.Client, 1<<16),
-		interrupts: make(chan coord.Client, 1024),
+		writable:   make(chan port.Client, 1024),
+		gone:       make(chan port.Client, 1<<16),
+		interrupts: make(chan port.Client, 1024),
 		heldSignal: make(chan struct{}, 1<<16),
 	}
 	for i := range workers {
@@ -122,9 +122,9 @@ func responseTo(dst []byte, j *job) []byte {
 	return protocol.AppendOKEmpty(dst, j.op)
 }
 
-func (e *fakeEngine) NewIngress() Ingress           { return &fakeIngress{e: e} }
-func (e *fakeEngine) ClientClosed(c coord.Client)   { e.closed.Add(1); e.gone <- c }
-func (e *fakeEngine) ClientWritable(c coord.Client) { e.writable <- c }
+func (e *fakeEngine) NewIngress() Ingress          { return &fakeIngress{e: e} }
+func (e *fakeEngine) ClientClosed(c port.Client)   { e.closed.Add(1); e.gone <- c }
+func (e *fakeEngine) ClientWritable(c port.Client) { e.writable <- c }
 
 // takeHeld waits for n held requests and returns them.
 func (e *fakeEngine) takeHeld(t *testing.T, n int) []job {
@@ -164,14 +164,14 @@ func (in *fakeIngress) add(j job) {
 	in.batch = append(in.batch, j)
 }
 
-func (in *fakeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (in *fakeIngress) Publish(c port.Client, req uint64, p *protocol.Pub) {
 	if in.e.onPub != nil {
 		in.e.onPub(p.Value)
 	}
 	in.add(job{c: c, req: req, op: protocol.OpPub, seq: p.ProducerSeq})
 }
 
-func (in *fakeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+func (in *fakeIngress) PublishOwned(c port.Client, req uint64, p *protocol.Pub, own port.Releaser) {
 	in.e.owned.Add(1)
 	value := p.Value
 	j := job{c: c, req: req, op: protocol.OpPub, seq: p.ProducerSeq}
@@ -185,11 +185,11 @@ func (in *fakeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub,
 	in.add(j)
 }
 
-func (in *fakeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+func (in *fakeIngress) Request(c port.Client, req uint64, op protocol.Op, payload []byte) {
 	in.add(job{c: c, req: req, op: op, payload: bytes.Clone(payload)})
 }
 
-func (in *fakeIngress) Interrupt(c coord.Client) { in.e.interrupts <- c }
+func (in *fakeIngress) Interrupt(c port.Client) { in.e.interrupts <- c }
 
 // Flush leaves every other batch to Lend.
 func (in *fakeIngress) Flush() (lend bool) {

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -180,12 +180,12 @@ func (p *framePool) get(n int, charge frameCharge) *frameBuf {
 type frameOwner interface {
 	// handOver keeps payload valid until own is released. If own is nil, the caller must copy it. If ok is false, the
 	// publish must be refused for lack of memory.
-	handOver(payload []byte) (own coord.Releaser, ok bool)
+	handOver(payload []byte) (own port.Releaser, ok bool)
 }
 
 // handOver implements frameOwner. It moves f's charge from its current budget to the engineOwnedBudget budget. A frame
 // below minHandOverFrameBytes is not handed over.
-func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
+func (f *frameBuf) handOver([]byte) (own port.Releaser, ok bool) {
 	if len(f.b) < minHandOverFrameBytes {
 		return nil, true
 	}
@@ -200,7 +200,7 @@ func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
 	return f, true
 }
 
-// Release gives the buffer back; it must not be used afterwards. It implements coord.Releaser.
+// Release gives the buffer back; it must not be used afterwards. It implements port.Releaser.
 func (f *frameBuf) Release() {
 	f.pool.releaseCharge(f.charge)
 	if !f.handedOver {

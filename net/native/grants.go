@@ -6,7 +6,7 @@ import (
 	"math"
 	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -15,7 +15,7 @@ import (
 // id is treated as unknown.
 type TopicResolver interface {
 	// TopicByID must not block. It returns a different pointer once the id belongs to another topic.
-	TopicByID(id uint16) (*coord.Topic, bool)
+	TopicByID(id uint16) (*port.Topic, bool)
 }
 
 const (
@@ -33,7 +33,7 @@ type grants struct {
 	session         *access.Session // any goroutine
 	rulesGeneration uint64          // of the access rules that publishableTopicCache and longLivedGrants were checked against
 	// publishableTopicCache holds topics that the user may publish to, indexed by id modulo the size.
-	publishableTopicCache [publishCacheSize]*coord.Topic
+	publishableTopicCache [publishCacheSize]*port.Topic
 	// longLivedGrants holds the grants that the connection's subscriptions and long polls depend on. Entries stay
 	// until the connection closes.
 	longLivedGrants        map[access.Need]protocol.Op
@@ -47,7 +47,7 @@ type grants struct {
 }
 
 // topicOf resolves a topic id; nil means that this node has no such topic.
-func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
+func (s *Server) topicOf(id uint32, incarnation uint64) *port.Topic {
 	if s.topics == nil || id > math.MaxUint16 {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -27,7 +28,7 @@ type usedTopicSet struct {
 	// followsPartitionGrowth is set once the client has sent PARTITIONS.
 	followsPartitionGrowth atomic.Bool
 	// watched is the topic whose growth the client wants announced, or nil.
-	watched atomic.Pointer[coord.Topic]
+	watched atomic.Pointer[port.Topic]
 	// recentIDs caches ids that are in idsAndNameHashes, indexed by their low bits, so that a publish takes no lock. It
 	// belongs to the loop.
 	recentIDs [8]uint16

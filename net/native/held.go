@@ -8,7 +8,7 @@ import (
 
 	"github.com/valyala/bytebufferpool"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -51,7 +51,7 @@ type heldRequest struct {
 
 	// payload points into memory that payloadOwner owns if that was handed over, and otherwise into payloadCopy.
 	payload      []byte
-	payloadOwner coord.Releaser
+	payloadOwner port.Releaser
 	payloadCopy  *bytebufferpool.ByteBuffer
 
 	// refs counts one reference for the queue, which may pass to the engine, and one for a validator. The validator
@@ -77,7 +77,7 @@ func payloadCopyPool(size int) *bytebufferpool.Pool {
 // holdRequest appends a request to the held queue, and takes over frame, the owner of payload. If frame is nil, it
 // copies payload, or refuses the request if there is no memory for that. needsValidation marks a batch that a worker
 // must validate.
-func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, needsValidation bool) {
+func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame port.Releaser, needsValidation bool) {
 	var clone *bytebufferpool.ByteBuffer
 	if frame == nil {
 		clone = payloadCopyPool(len(payload)).Get()
@@ -136,7 +136,7 @@ func (h *heldRequest) run() {
 	h.Release()
 }
 
-// Release implements coord.Releaser.
+// Release implements port.Releaser.
 func (h *heldRequest) Release() {
 	if h.refs.Add(-1) > 0 {
 		return
@@ -176,7 +176,7 @@ func (c *conn) submitHeldRequests() {
 // taken over the queue's reference to h. The payload of a publish was decoded on arrival, so decoding cannot fail here.
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
-	var own coord.Releaser
+	var own port.Releaser
 	if h.payloadOwner != nil || len(h.payload) >= minHandOverFrameBytes {
 		own = h
 	}

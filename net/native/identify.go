@@ -1,7 +1,7 @@
 package native
 
 import (
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -17,9 +17,9 @@ func (c *conn) handleIdentify(payload []byte) {
 	c.login.Store(&named)
 }
 
-var _ coord.NamedClient = (*conn)(nil)
+var _ port.NamedClient = (*conn)(nil)
 
-// Names implements coord.NamedClient.
+// Names implements port.NamedClient.
 func (c *conn) Names() (client, user string) {
 	if l := c.login.Load(); l != nil {
 		return l.clientName, l.user

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -392,7 +392,7 @@ func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 
 // admitPublish reports whether the limits on requests in flight and on memory allow another publish. Unless own is nil,
 // the payload has been handed over and stays valid until own is released.
-func (c *conn) admitPublish(payload []byte, owner frameOwner) (own coord.Releaser, ok bool) {
+func (c *conn) admitPublish(payload []byte, owner frameOwner) (own port.Releaser, ok bool) {
 	ok = c.requestsInFlight() <= c.srv.opts.MaxPending
 	if !ok || owner == nil {
 		return nil, ok
@@ -401,7 +401,7 @@ func (c *conn) admitPublish(payload []byte, owner frameOwner) (own coord.Release
 }
 
 // submitPub gives the engine the PUB that the loop has decoded.
-func (c *conn) submitPub(req uint64, own coord.Releaser) {
+func (c *conn) submitPub(req uint64, own port.Releaser) {
 	if l := c.loop; own != nil {
 		l.ingress.PublishOwned(c, req, &l.currentPub, own)
 	} else {

@@ -12,7 +12,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/internal/sockmem"
@@ -39,7 +39,7 @@ type loop struct {
 	currentPub            protocol.Pub      // the PUB being handled
 	currentPubBatch       protocol.PubBatch // the PUB_BATCH being handled
 	iov                   []unix.Iovec      // scratch space for writev
-	releaserScratch       []coord.Releaser  // scratch space for dequeueSentBytes
+	releaserScratch       []port.Releaser   // scratch space for dequeueSentBytes
 	plaintextScratch      []byte            // scratch space for decrypt
 	blockReader           blockReader
 	sparePostedList       []*conn

@@ -9,7 +9,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/handshake"
@@ -26,23 +26,23 @@ type Handler interface {
 	NewIngress() Ingress
 	// ClientClosed reports that a connection which has sent requests to the engine is closed. It is called after the
 	// connection's last request.
-	ClientClosed(c coord.Client)
-	// ClientWritable reports that c.Outstanding has fallen from above coord.OutboundPause to half of that, or that
+	ClientClosed(c port.Client)
+	// ClientWritable reports that c.Outstanding has fallen from above port.OutboundPause to half of that, or that
 	// paused deliveries may resume. Any goroutine that flushes c may call it.
-	ClientWritable(c coord.Client)
+	ClientWritable(c port.Client)
 }
 
 // Ingress takes the requests of one event loop and is used on that loop only. Every request gets exactly one response,
 // through a call of Complete with its number.
 type Ingress interface {
 	// Publish takes a PUB. p, its key and its value are borrowed until it returns.
-	Publish(c coord.Client, req uint64, p *protocol.Pub)
+	Publish(c port.Client, req uint64, p *protocol.Pub)
 	// PublishOwned takes a PUB whose key and value stay valid until own.Release, which it calls exactly once.
-	PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser)
+	PublishOwned(c port.Client, req uint64, p *protocol.Pub, own port.Releaser)
 	// Request takes any other request of an authenticated client. The payload, not yet decoded, is borrowed.
-	Request(c coord.Client, req uint64, op protocol.Op, payload []byte)
+	Request(c port.Client, req uint64, op protocol.Op, payload []byte)
 	// Interrupt ends c's waiting PULLs, because another request arrived after them.
-	Interrupt(c coord.Client)
+	Interrupt(c port.Client)
 	// Flush passes the buffered requests on. It is called at the end of each readable event. If it returns true, Lend
 	// is called once the loop has handled its other events.
 	Flush() (lend bool)

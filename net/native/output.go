@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 )
 
 // Blocks hold output that was copied. A connection with little to send uses small blocks, so that thousands of slow
@@ -39,7 +39,7 @@ func (b *outBlock) free() {
 type outSegment struct {
 	b         []byte // the unsent bytes
 	block     *outBlock
-	owner     coord.Releaser
+	owner     port.Releaser
 	fileBytes int // what is left of a file range; b is then empty and owner a *fileSend
 }
 
@@ -88,7 +88,7 @@ func (q *outQueue) newBlock(n int) *outBlock {
 }
 
 // appendBorrowed appends b without copying it.
-func (q *outQueue) appendBorrowed(b []byte, owner coord.Releaser) {
+func (q *outQueue) appendBorrowed(b []byte, owner port.Releaser) {
 	q.unsentBytes += len(b)
 	q.push(outSegment{b: b, owner: owner})
 }
@@ -147,7 +147,7 @@ func (q *outQueue) gatherIovecs(iov []unix.Iovec, limit int) ([]unix.Iovec, int)
 
 // consume removes the first n bytes. It appends the owners of finished segments to done, for the caller to release
 // after unlocking conn.mu.
-func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
+func (q *outQueue) consume(n int, done []port.Releaser) []port.Releaser {
 	q.unsentBytes -= n
 	q.consumedBytes += uint64(n)
 	for q.head < len(q.segs) {
@@ -223,7 +223,7 @@ func (q *outQueue) borrowedUpTo(limit, available int) (list []borrowedSegment) {
 
 // replaceWithCopies replaces segments that borrowedUpTo returned with their clones, and appends their owners to done.
 // consume must not have been called in between.
-func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []coord.Releaser) []coord.Releaser {
+func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []port.Releaser) []port.Releaser {
 	for _, c := range copies {
 		s := &q.segs[q.head+c.queueIndex]
 		done = append(done, s.owner)
@@ -247,7 +247,7 @@ func (q *outQueue) moveFrom(o *outQueue) {
 }
 
 // drop empties the queue, and appends the owners to done as consume does.
-func (q *outQueue) drop(done []coord.Releaser) []coord.Releaser {
+func (q *outQueue) drop(done []port.Releaser) []port.Releaser {
 	return q.consume(q.unsentBytes, done)
 }
 

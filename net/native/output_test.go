@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -35,14 +35,14 @@ func (o *testOwner) Release() {
 }
 
 // subscriber connects and returns the engine's handle on the connection.
-func subscriber(t *testing.T, s *Server, e *fakeEngine) (*peer, coord.Client) {
+func subscriber(t *testing.T, s *Server, e *fakeEngine) (*peer, port.Client) {
 	t.Helper()
 	p := connect(t, s)
 	return p, subscribed(t, p, e)
 }
 
 // subscribed returns the engine's handle on p's connection.
-func subscribed(t *testing.T, p *peer, e *fakeEngine) coord.Client {
+func subscribed(t *testing.T, p *peer, e *fakeEngine) port.Client {
 	t.Helper()
 	m := protocol.Heartbeat{}
 	p.send(m.AppendFrame(nil))
@@ -98,7 +98,7 @@ func TestPush_CopiedAndOwnedBytesKeepTheirOrder(t *testing.T) {
 		if rnd.IntN(10) == 0 {
 			c.Flush()
 		}
-		if c.Outstanding() > coord.OutboundPause {
+		if c.Outstanding() > port.OutboundPause {
 			c.Flush()
 			got := make([]byte, want.Len())
 			if _, err := io.ReadFull(p.r, got); err != nil {
@@ -138,7 +138,7 @@ func TestPush_WritableComesWhenASlowReaderCatchesUp(t *testing.T) {
 	frame := msgFrame(1, 64<<10)
 	pushed := 0
 	for round := range 3 {
-		for c.Outstanding() <= coord.OutboundPause {
+		for c.Outstanding() <= port.OutboundPause {
 			b := bytes.Clone(frame)
 			c.PushOwned(b, &testOwner{b: b, total: &releases})
 			c.Flush()
@@ -173,7 +173,7 @@ func TestPush_ReaderThatNeverReadsIsClosedOthersAreServed(t *testing.T) {
 	var releases atomic.Int64
 	pushed := int64(0)
 	for len(e.gone) == 0 {
-		if stuck.Outstanding() <= coord.OutboundPause { // as long as the kernel's buffers take some
+		if stuck.Outstanding() <= port.OutboundPause { // as long as the kernel's buffers take some
 			b := msgFrame(1, 100_000)
 			stuck.PushOwned(b, &testOwner{b: b, total: &releases})
 			stuck.Flush()
@@ -221,7 +221,7 @@ func checkSlowReaderStays(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 	c := subscribed(t, p, e)
 	frame := msgFrame(1, 3<<20)
 	total, pushes := 0, 0
-	for pushes < 4 || c.Outstanding() <= coord.OutboundPause {
+	for pushes < 4 || c.Outstanding() <= port.OutboundPause {
 		c.PushOwned(bytes.Clone(frame), &testOwner{total: new(atomic.Int64)})
 		c.Flush()
 		total += len(frame)
@@ -253,7 +253,7 @@ func TestPush_BlockedReaderHoldsNoMemoryOfOthers(t *testing.T) {
 	var want bytes.Buffer
 	pushed := int64(0)
 	for blocked := false; !blocked; blocked = c.Outstanding() > 0 { // the kernel's buffers take some
-		for c.Outstanding() <= coord.OutboundPause {
+		for c.Outstanding() <= port.OutboundPause {
 			frame := msgFrame(uint64(pushed), 16<<10)
 			want.Write(frame)
 			head, value := frame[:protocol.MsgHeaderLen(0)], frame[protocol.MsgHeaderLen(0):]

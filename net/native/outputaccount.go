@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
@@ -34,7 +34,7 @@ func (s *Server) outboundCeiling() int64 {
 // so that no steady reader has to be closed.
 //
 // Deliveries pause while the connection holds more than its fair share. One with less always gets its next small frame.
-// For frames above coord.LargeOutput, connections take turns while memory is scarce.
+// For frames above port.LargeOutput, connections take turns while memory is scarce.
 type outputAccount struct {
 	account *budget.Account
 	// needsTurn pauses deliveries until the loop has been granted a turn.
@@ -54,7 +54,7 @@ type outputAccount struct {
 
 // update brings the charge up to date, if it is off by at least minChange bytes. It runs under conn.mu.
 func (o *outputAccount) update(queued, minChange int) {
-	if queued-o.queuedBytes > coord.LargeOutput {
+	if queued-o.queuedBytes > port.LargeOutput {
 		o.turnBytes, o.holdsLarge = 0, true
 	} else if queued == 0 {
 		o.hasReadLarge, o.holdsLarge = o.hasReadLarge || o.holdsLarge, false

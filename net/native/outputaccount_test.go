@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
@@ -25,7 +25,7 @@ func serverWithPool(size int64) *Server {
 	return &Server{opts: Options{Memory: budget.NewPool(size, nil)}.withDefaults()}
 }
 
-func (c *conn) isPaused() bool { return c.Outstanding() > coord.OutboundPause }
+func (c *conn) isPaused() bool { return c.Outstanding() > port.OutboundPause }
 
 func (c *conn) readAll() { c.dequeueSentBytes(c.out.unsentBytes, new(atomic.Uint64), nil) }
 
@@ -46,7 +46,7 @@ func TestOutput_FrozenReadersHoldLessAsMemoryFills(t *testing.T) {
 		}
 		held = append(held, c.out.unsentBytes)
 	}
-	if held[0] <= coord.OutboundPause || held[readers-1] != minConnOutboundBytes+message {
+	if held[0] <= port.OutboundPause || held[readers-1] != minConnOutboundBytes+message {
 		t.Errorf("the first reader holds %d bytes, and the last %d", held[0], held[readers-1])
 	}
 	u := s.outputBudget.Usage()
@@ -59,7 +59,7 @@ func TestOutput_FrozenReadersHoldLessAsMemoryFills(t *testing.T) {
 		if quiet.isPaused() {
 			t.Fatal("the deliveries to a quiet reader are paused")
 		}
-		quiet.PushOwned(make([]byte, coord.LargeOutput), &testOwner{total: new(atomic.Int64)})
+		quiet.PushOwned(make([]byte, port.LargeOutput), &testOwner{total: new(atomic.Int64)})
 		quiet.readAll()
 	}
 	if n := s.slowConsumersClosed.Load(); n != 0 {

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -63,7 +63,7 @@ func (c *conn) queuedBytes() (bytes, copied int) {
 }
 
 // dropPendingSubs discards the held messages, and appends their owners to done as outQueue.consume does.
-func (c *conn) dropPendingSubs(done []coord.Releaser) []coord.Releaser {
+func (c *conn) dropPendingSubs(done []port.Releaser) []port.Releaser {
 	for i := range c.pendingSubs {
 		done = c.pendingSubs[i].messages.drop(done)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/budget"
 )
 
@@ -37,7 +37,7 @@ type readBlock struct {
 
 var readBlockPool = sync.Pool{New: func() any { return &readBlock{mem: make([]byte, readBlockBytes)} }}
 
-// Release implements coord.Releaser.
+// Release implements port.Releaser.
 func (b *readBlock) Release() {
 	if b.refs.Add(-1) == 0 {
 		b.budget.Add(-readBlockBytes)
@@ -108,7 +108,7 @@ func (r *blockReader) ensureSpace() bool {
 }
 
 // handOver implements frameOwner for the frames of the current event.
-func (r *blockReader) handOver(payload []byte) (own coord.Releaser, ok bool) {
+func (r *blockReader) handOver(payload []byte) (own port.Releaser, ok bool) {
 	if len(payload) < minInBlockPayloadBytes {
 		return nil, true
 	}

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -30,7 +30,7 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 	r, fd := blockReader{budget: budget}, emptySocket(t)
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, eventReadBytes) }
 	var frames [][]byte
-	var owners []coord.Releaser
+	var owners []port.Releaser
 	for frame := r.readEventIntoBlock(fd, content(0)); frame != nil; frame = r.readEventIntoBlock(fd, content(len(frames))) {
 		own, _ := r.handOver(frame)
 		frames, owners = append(frames, frame), append(owners, own)

@@ -1,7 +1,7 @@
 package native
 
 import (
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -34,10 +34,10 @@ func (g *grants) hideTraceErrors(payload []byte, topic string) {
 	}
 }
 
-var _ coord.RestrictedClient = (*conn)(nil)
+var _ port.RestrictedClient = (*conn)(nil)
 
-// HasGrants implements coord.RestrictedClient.
+// HasGrants implements port.RestrictedClient.
 func (c *conn) HasGrants() bool { return c.grants != nil }
 
-// MayConsume implements coord.RestrictedClient.
+// MayConsume implements port.RestrictedClient.
 func (c *conn) MayConsume(topic []byte) bool { return c.grants.session.MayConsume(topic) }

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-var _ coord.RouteFollower = (*conn)(nil)
+var _ port.RouteFollower = (*conn)(nil)
 
-// FollowsRoutes implements coord.RouteFollower.
+// FollowsRoutes implements port.RouteFollower.
 func (c *conn) FollowsRoutes() bool { return c.followsRoutes }
 
 // PlainTopicUsers describes the connections that have used a topic and would be refused once it is spread. It leaves

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/native/internal/sendring"
 )
 
@@ -15,7 +15,7 @@ import (
 const sendBatchBytes = 128 << 10
 
 // FlushAll implements the engine's BatchFlusher: the direct writes of many connections share a system call.
-func (c *conn) FlushAll(clients []coord.Client) {
+func (c *conn) FlushAll(clients []port.Client) {
 	batch := c.srv.sendBatches.get()
 	for _, client := range clients {
 		if ours, ok := client.(*conn); ok && batch != nil {
@@ -132,7 +132,7 @@ func (b *sendBatch) send() {
 		return
 	}
 	b.err = b.ring.Send(b.sends)
-	var owners [maxDirectWriteIovecs]coord.Releaser
+	var owners [maxDirectWriteIovecs]port.Releaser
 	for i, s := range b.sends {
 		c, sentBytes, rest := b.members[i].conn, b.members[i].batchedBytes, s.Data[s.Sent:]
 		if c.tls == nil {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/net/native/internal/sendring"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -27,7 +27,7 @@ func sendUpTo(s *sendring.Send, limit int) {
 // clientSet is a server's connections, every other one with TLS.
 type clientSet struct {
 	peers   []*peer
-	clients []coord.Client
+	clients []port.Client
 }
 
 // newClientSet uses the system's ring if ring is nil.

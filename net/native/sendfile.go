@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -27,7 +27,7 @@ type fileSend struct {
 	conn      *conn
 	fd        int
 	endOffset int64 // offset after the range
-	owner     coord.Releaser
+	owner     port.Releaser
 	// refs counts the queue and a turn in progress. The connection may close during a turn, and fd must outlive that.
 	refs atomic.Int32
 
@@ -45,7 +45,7 @@ func (c *conn) SendsFiles() bool {
 
 // PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is
 // released.
-func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
+func (c *conn) PushFile(head []byte, fd int, off, n int64, owner port.Releaser) {
 	if c.tls != nil {
 		panic("net/native: PushFile would bypass TLS: ask SendsFiles first")
 	}
@@ -66,7 +66,7 @@ func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser)
 	}
 }
 
-// Release implements coord.Releaser.
+// Release implements port.Releaser.
 func (f *fileSend) Release() {
 	if f.refs.Add(-1) == 0 {
 		f.owner.Release()

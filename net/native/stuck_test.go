@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -29,7 +29,7 @@ type hangingIngress struct {
 	hangs bool
 }
 
-func (in *hangingIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
+func (in *hangingIngress) Publish(c port.Client, req uint64, p *protocol.Pub) {
 	in.hangs = p.ProducerSeq == hangingSeq
 	in.Ingress.Publish(c, req, p)
 }

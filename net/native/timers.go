@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -29,7 +29,7 @@ func (c *conn) timeout(configured time.Duration) time.Duration {
 
 // slowConsumerTimeout returns how long the client may read nothing.
 func (c *conn) slowConsumerTimeout() time.Duration {
-	if c.queuedOutputBytes.Load() > coord.LargeOutput && c.srv.outputBudget.Contended() {
+	if c.queuedOutputBytes.Load() > port.LargeOutput && c.srv.outputBudget.Contended() {
 		return c.timeout(c.srv.opts.SlowConsumer / contendedTimeoutDivisor)
 	}
 	return c.timeout(c.srv.opts.SlowConsumer)

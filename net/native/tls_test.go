@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -197,7 +197,7 @@ func pushUntilClosed(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 	t.Helper()
 	c := subscribed(t, p, e)
 	await.True(t, "it is closed", func() bool {
-		for i := 0; i < 50 && c.Outstanding() <= coord.OutboundPause; i++ { // as long as the sockets take some
+		for i := 0; i < 50 && c.Outstanding() <= port.OutboundPause; i++ { // as long as the sockets take some
 			c.Push(msgFrame(1, 100_000))
 			c.Flush()
 		}

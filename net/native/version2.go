@@ -3,7 +3,7 @@ package native
 import (
 	"github.com/valyala/bytebufferpool"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -19,7 +19,7 @@ type Handshaker interface {
 type BatchIngress interface {
 	// PublishBatch takes a batch that has been validated. p is borrowed. So is p.Batch if own is nil; otherwise it
 	// stays valid until own.Release, which must be called exactly once.
-	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
+	PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser)
 }
 
 // maxLoopValidatedBatchBytes is the largest uncompressed batch that the loop validates itself. That takes about as long

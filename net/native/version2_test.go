@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -28,7 +28,7 @@ type ingressV2 struct {
 	t *testing.T
 }
 
-func (in ingressV2) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+func (in ingressV2) PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser) {
 	if _, err := batch.Validate(p.Batch, nil); err != nil {
 		in.t.Errorf("the engine got a bad batch: %v", err)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 )
 
@@ -47,7 +47,7 @@ func TestLoop_ReadsSocketsBetweenWriteTurns(t *testing.T) {
 			done <- worst
 		}
 	}
-	var backlogs []coord.Client
+	var backlogs []port.Client
 	var readers []*peer
 	for range consumers {
 		p, c := subscriber(t, s, e)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -194,7 +194,7 @@ func TestWebSocket_BlockedPongDoesNotDelayRequests(t *testing.T) {
 	c := subscribed(t, p, e)
 	for full := 0; full < 3; { // for a while, nothing leaves
 		before := c.Outstanding()
-		for c.Outstanding() <= coord.OutboundPause {
+		for c.Outstanding() <= port.OutboundPause {
 			c.Push(msgFrame(1, 100_000))
 			c.Flush()
 		}

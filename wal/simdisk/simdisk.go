@@ -81,7 +81,7 @@ type Options struct {
 	Wait func(until time.Duration)
 }
 
-// Disk is one simulated device with a file system. It implements wal.Waiter for one user, and each further user needs a
+// Disk is one simulated device with a file system. It implements diskio.Waiter for one user, and each further user needs a
 // Queue. All methods may be called from any goroutine. An operation's Done runs on the goroutine that polls.
 type Disk struct {
 	opts Options
@@ -218,7 +218,7 @@ func (d *Disk) Submit(op *ring.Op) { d.queue.Submit(op) }
 // Poll implements wal.Disk on the disk's own queue.
 func (d *Disk) Poll() int { return d.queue.Poll() }
 
-// WaitOne implements wal.Waiter on the disk's own queue.
+// WaitOne implements diskio.Waiter on the disk's own queue.
 func (d *Disk) WaitOne() error { return d.queue.WaitOne() }
 
 // InFlight returns how many operations of the disk's own queue have not completed.
@@ -280,7 +280,7 @@ func (q *Queue) Poll() int {
 	return n
 }
 
-// WaitOne implements wal.Waiter. It completes the next operation even if that is not due yet; see Options.Wait. It
+// WaitOne implements diskio.Waiter. It completes the next operation even if that is not due yet; see Options.Wait. It
 // returns ErrStuck if none can complete.
 func (q *Queue) WaitOne() error {
 	if !q.completeOne(true) {

@@ -14,12 +14,8 @@ import (
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
-
-// ParcelTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
-const ParcelTopic = port.CompactedTopic
 
 // parcelTable has a row for each parcel:
 //

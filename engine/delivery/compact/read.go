@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/delivery/logread"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -73,7 +74,7 @@ func requestedRecords(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chun
 }
 
 func (pc *parcel) location() logread.Parcel {
-	return logread.Parcel{Topic: ParcelTopic, StoredAtSequence: pc.recordSeq, First: pc.first, Last: pc.last}
+	return logread.Parcel{Topic: port.CompactedTopic, StoredAtSequence: pc.recordSeq, First: pc.first, Last: pc.last}
 }
 
 // matchesChunk reports whether the first record of c is this parcel, judging by its size and its first sequence.

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/waits"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -86,7 +87,7 @@ func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
 	case refusal != nil:
 		return refusal
 	case topic.Settings.Import.Copying():
-		return port.NewRefusal(protocol.CodeBackpressure, port.ImportingText)
+		return port.NewRefusal(protocol.CodeBackpressure, waits.ImportingText)
 	case len(x.queue) >= MaxQueuedRequests || x.queuedBytes >= maxQueuedOnceBytes:
 		return port.NewRefusal(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
 	}

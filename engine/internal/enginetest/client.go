@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -43,12 +43,12 @@ func (c *Client) Addr() string { return "test" }
 
 func (c *Client) Pulls() *atomic.Int32 { return &c.pulls }
 
-func (c *Client) PushOwned(frames []byte, owner coord.Releaser) {
+func (c *Client) PushOwned(frames []byte, owner port.Releaser) {
 	c.Push(frames)
 	owner.Release()
 }
 
-func (c *Client) PushValue(head, value []byte, owner coord.Releaser) {
+func (c *Client) PushValue(head, value []byte, owner port.Releaser) {
 	c.Push(append(head[:len(head):len(head)], value...))
 	owner.Release()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
@@ -131,18 +132,18 @@ func (p *txnProducer) End(commit bool) kafkatxn.Code {
 	return p.b.ask(func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.End(p.Caller, commit, nil, done) })
 }
 
-type appendChan chan *engine.Append
+type appendChan chan *port.Append
 
-func (c appendChan) Appended(a *engine.Append) { c <- a }
+func (c appendChan) Appended(a *port.Append) { c <- a }
 
 func (p *txnProducer) AppendValue(partition uint16, value string, transactional bool) protocol.ErrorCode {
 	var builder batch.Builder
 	builder.Add(&batch.Message{Key: []byte("k"), Value: []byte(value)})
 	topic, _ := p.b.Engine.Control().Coordinator.Registry().Topic(p.b.Topic)
 	in, done, id := p.b.Engine.NewIngress(), make(appendChan, 1), p.Caller.Producer
-	in.Append(&engine.Append{
+	in.Append(&port.Append{
 		Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: done,
-		Transactional: transactional, Producer: engine.EpochProducer{
+		Transactional: transactional, Producer: port.EpochProducer{
 			ID: uint64(id.ID) | engine.KafkaProducerBit, Epoch: uint16(id.Epoch), Sequence: p.sequences[partition],
 		},
 	})

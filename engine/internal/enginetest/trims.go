@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -58,7 +59,7 @@ func (c awaitedRead) ReadDone(*engine.Read) { close(c) }
 
 func (x TrimmedTopic) Read(from uint64) *engine.Read {
 	done, in := make(awaitedRead), x.Engine.NewIngress()
-	r := &engine.Read{Topic: &coord.Topic{ID: 1}, From: from, MaxBytes: 1 << 20, Sink: done}
+	r := &engine.Read{Topic: &port.Topic{ID: 1}, From: from, MaxBytes: 1 << 20, Sink: done}
 	in.Read(r)
 	Flush(in)
 	<-done

@@ -12,11 +12,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// RedriveGroup is the consumer group that redrives dead letters. It acknowledges a letter once its message is stored
-// again, so a redrive can be interrupted and repeated. It NACKs the letters that a run does not select, which leaves
-// them for another run.
-const RedriveGroup = protocol.RedriveGroup
-
 const (
 	// redriveSettings give a dead letter the most attempts possible, and return a NACKed one soon.
 	redriveSettings = `{"max_attempts":65535,"retry":[1000]}`
@@ -156,7 +151,7 @@ func (r *run) consume(ctx context.Context) (again bool, err error) {
 		r.Warnings.warn("the broker does not deliver dead letter %d in its turn, so the rest is redriven in any order",
 			r.order.next)
 	}
-	k, err := r.origins.Client.NewConsumer(joining, r.Topic, RedriveGroup, client.ConsumerOptions{
+	k, err := r.origins.Client.NewConsumer(joining, r.Topic, protocol.RedriveGroup, client.ConsumerOptions{
 		GroupSettings: []byte(redriveSettings), CreditCount: window, CreditBytes: windowBytes,
 	})
 	if err != nil {

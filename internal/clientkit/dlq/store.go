@@ -34,7 +34,7 @@ type Store struct {
 
 // Query asks for what NewStore needs.
 func Query(topic string) protocol.Stats {
-	return protocol.Stats{Topic: topic, Group: RedriveGroup, Unsettled: true}
+	return protocol.Stats{Topic: topic, Group: protocol.RedriveGroup, Unsettled: true}
 }
 
 // NewStore reads a Store from one replica group's response to Query.

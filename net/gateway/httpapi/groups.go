@@ -14,7 +14,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/internal/stat"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,7 +25,7 @@ type groupList struct {
 }
 
 type groupState struct {
-	admin.Group
+	stat.Group
 	MemberCount int `json:"member_count"`
 }
 
@@ -55,7 +54,7 @@ func (a *API) listGroups(ctx context.Context, in *sortedGroupsInput) (groupList,
 }
 
 type groupDetail struct {
-	admin.Group
+	stat.Group
 	View
 }
 

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
@@ -37,7 +37,7 @@ type LatencySource struct {
 	// Counters returns the figures over all topics.
 	Counters func() diagnosis.LatencyCounters
 	// Registry returns nil while the node has no open data.
-	Registry func() *coord.Registry
+	Registry func() *port.Registry
 	Waits    WaitSource
 }
 

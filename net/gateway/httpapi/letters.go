@@ -26,7 +26,7 @@ func readsLetters(_, group string) (access.Need, bool) {
 
 // redrivesLetters is not all that a redrive needs: the client port also checks each publish to a source topic.
 func redrivesLetters(_, group string) (access.Need, bool) {
-	return access.Need{Action: access.Join, Topic: letterTopic(group), Group: dlq.RedriveGroup}, true
+	return access.Need{Action: access.Join, Topic: letterTopic(group), Group: protocol.RedriveGroup}, true
 }
 
 // LetterQuery selects dead letters.
@@ -74,7 +74,7 @@ func (a *API) letterStores(ctx context.Context, c *client.Client, group string, 
 		return dlq.Stores{}, invalid("%v", err)
 	}
 	topic := letterTopic(group)
-	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Groups: true, Unsettled: true, Topic: topic, Group: dlq.RedriveGroup})
+	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Groups: true, Unsettled: true, Topic: topic, Group: protocol.RedriveGroup})
 	switch {
 	case err != nil:
 		return dlq.Stores{}, err

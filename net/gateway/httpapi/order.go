@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/gateway/httpapi/internal/monitor"
 )
 
@@ -61,11 +61,11 @@ func (by order) rank(e entry, f figures) ranked {
 	}
 }
 
-func (by order) rankTopic(t *admin.Topic) ranked {
+func (by order) rankTopic(t *stat.Topic) ranked {
 	return by.rank(entry{t.Name, ""}, figures{diskBytes: t.DiskBytes, messages: t.Messages})
 }
 
-func (by order) rankGroup(g *admin.Group) ranked {
+func (by order) rankGroup(g *stat.Group) ranked {
 	return by.rank(entry{g.Topic, g.Group}, figures{due: g.Due, lagMs: sortableLag(g.LagMs)})
 }
 
@@ -105,6 +105,6 @@ func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry
 
 // sortPage sorts by the page's own figures, which are newer than the shared statistics.
 func (by order) sortPage(p listPage) {
-	slices.SortStableFunc(p.topics, func(x, y admin.Topic) int { return by.rankTopic(&x).compare(by.rankTopic(&y)) })
-	slices.SortStableFunc(p.groups, func(x, y admin.Group) int { return by.rankGroup(&x).compare(by.rankGroup(&y)) })
+	slices.SortStableFunc(p.topics, func(x, y stat.Topic) int { return by.rankTopic(&x).compare(by.rankTopic(&y)) })
+	slices.SortStableFunc(p.groups, func(x, y stat.Group) int { return by.rankGroup(&x).compare(by.rankGroup(&y)) })
 }

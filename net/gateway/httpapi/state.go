@@ -27,8 +27,8 @@ type entry struct{ topic, group string }
 
 // listPage is one page of topics or groups.
 type listPage struct {
-	topics []admin.Topic
-	groups []admin.Group
+	topics []stat.Topic
+	groups []stat.Group
 	total  int
 	View
 	Coverage
@@ -83,8 +83,8 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by orde
 	if err != nil {
 		return out, err
 	}
-	out.topics = append(slices.DeleteFunc(out.topics, func(t admin.Topic) bool { return !wanted[entry{t.Name, ""}] }), snap.Topics()...)
-	out.groups = append(slices.DeleteFunc(out.groups, func(g admin.Group) bool { return !wanted[entry{g.Topic, g.Group}] }), snap.Groups()...)
+	out.topics = append(slices.DeleteFunc(out.topics, func(t stat.Topic) bool { return !wanted[entry{t.Name, ""}] }), snap.Topics()...)
+	out.groups = append(slices.DeleteFunc(out.groups, func(g stat.Group) bool { return !wanted[entry{g.Topic, g.Group}] }), snap.Groups()...)
 	stat.MarkShareGroups(out.groups, snap.Kafka)
 	by.sortPage(out)
 	out.total, out.View, out.Coverage = len(all), View{stale(snap)}, whole.Coverage

@@ -7,7 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/gateway/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -20,7 +20,7 @@ type topicList struct {
 }
 
 type topicState struct {
-	admin.Topic
+	stat.Topic
 	Stored uint64 `json:"stored" doc:"Sequences that retention has not removed, including those of compacted and aborted messages"`
 
 	PublishRate *float64 `json:"published_per_s,omitempty" doc:"In a list: from the newest sample of /history, if it covers the topic"`
@@ -48,7 +48,7 @@ func (a *API) listTopics(ctx context.Context, in *listTopicsInput) (topicList, e
 	return list, nil
 }
 
-func stateOf(who *caller, t admin.Topic) topicState {
+func stateOf(who *caller, t stat.Topic) topicState {
 	state := topicState{Topic: t.WithVisibleGroups(who.sees)}
 	for _, p := range t.PartitionStats {
 		state.Stored += p.Stored()

@@ -12,7 +12,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -125,7 +124,7 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 	})
 }
 
-func adminTopics(t *testing.T, d *harness.Daemon) (topics []admin.Topic) {
+func adminTopics(t *testing.T, d *harness.Daemon) (topics []stat.Topic) {
 	t.Helper()
 	harness.Check(t, d.FetchJSON("/topics", &topics))
 	return topics

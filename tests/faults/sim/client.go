@@ -12,16 +12,16 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // intake is what an event loop of a node's client port is.
 type intake interface {
-	Publish(c coord.Client, req uint64, p *protocol.Pub)
-	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
-	Request(c coord.Client, req uint64, op protocol.Op, payload []byte)
+	Publish(c port.Client, req uint64, p *protocol.Pub)
+	PublishBatch(c port.Client, req uint64, p *protocol.PubBatch, own port.Releaser)
+	Request(c port.Client, req uint64, op protocol.Op, payload []byte)
 	Flush() (lend bool)
 }
 
@@ -163,10 +163,10 @@ func (s *session) request(done func([]byte, error)) uint64 {
 	return s.next - 1
 }
 
-// ID implements coord.Client, as the methods below do.
+// ID implements port.Client, as the methods below do.
 func (s *session) ID() uint64 { return s.id }
 
-// Complete implements coord.Client.
+// Complete implements port.Client.
 func (s *session) Complete(req uint64, frame []byte) {
 	done := s.wait[req]
 	if done == nil {
@@ -224,7 +224,7 @@ func (s *session) reportPublished(payload []byte) {
 	}
 }
 
-// CompleteRun implements coord.Client.
+// CompleteRun implements port.Client.
 func (s *session) CompleteRun(req uint64, frames []byte, size int) {
 	for frame := range slices.Chunk(frames, size) {
 		s.Complete(req, frame)
@@ -235,7 +235,7 @@ func (s *session) CompleteRun(req uint64, frames []byte, size int) {
 // Serial orders the connection among topic deletions.
 func (s *session) Serial() uint64 { return s.serial }
 
-// CompleteLast implements coord.Client.
+// CompleteLast implements port.Client.
 func (s *session) CompleteLast(_ uint64, frame []byte) {
 	if code := protocol.ErrorCode(binary.BigEndian.Uint16(frame[protocol.HeaderSize:])); code == protocol.CodeMutationFenced {
 		s.w.count(staleTopicID)
@@ -245,7 +245,7 @@ func (s *session) CompleteLast(_ uint64, frame []byte) {
 	s.w.fail("node %d rejected a valid request as malformed: % x", s.host.id, frame)
 }
 
-// Push implements coord.Client.
+// Push implements port.Client.
 func (s *session) Push(frames []byte) {
 	frames = bytes.Clone(frames)
 	sent, disks := sending{at: s.w.now}, s.w.sends(s.audited)
@@ -270,31 +270,31 @@ func (s *session) Push(frames []byte) {
 	})
 }
 
-// PushOwned implements coord.Client.
-func (s *session) PushOwned(frames []byte, owner coord.Releaser) {
+// PushOwned implements port.Client.
+func (s *session) PushOwned(frames []byte, owner port.Releaser) {
 	s.Push(frames)
 	owner.Release()
 }
 
-// PushValue implements coord.Client.
-func (s *session) PushValue(head, value []byte, owner coord.Releaser) {
+// PushValue implements port.Client.
+func (s *session) PushValue(head, value []byte, owner port.Releaser) {
 	s.Push(append(bytes.Clone(head), value...))
 	owner.Release()
 }
 
-// Flush implements coord.Client.
+// Flush implements port.Client.
 func (s *session) Flush() {}
 
-// Outstanding implements coord.Client.
+// Outstanding implements port.Client.
 func (s *session) Outstanding() int { return 0 }
 
-// Addr implements coord.Client.
+// Addr implements port.Client.
 func (s *session) Addr() string { return "" }
 
-// Pulls implements coord.Client.
+// Pulls implements port.Client.
 func (s *session) Pulls() *atomic.Int32 { return &s.pulls }
 
-// Shut implements coord.Client.
+// Shut implements port.Client.
 func (s *session) Shut(protocol.ErrorCode, protocol.Op, string) {
 	s.toClient(func() {
 		s.close()
@@ -304,7 +304,7 @@ func (s *session) Shut(protocol.ErrorCode, protocol.Op, string) {
 	})
 }
 
-var _ coord.Client = (*session)(nil)
+var _ port.Client = (*session)(nil)
 var _ intake = (*cluster.NodeIngress)(nil)
 
 // leaderOf returns the node that an error names as the leader, 0 if none.

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/cluster"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -85,7 +86,7 @@ type host struct {
 type process interface {
 	Step() (progress bool, next time.Duration)
 	Handshake() protocol.ConnectResult
-	ClientClosed(coord.Client)
+	ClientClosed(port.Client)
 }
 
 // process returns nil while the process is down.

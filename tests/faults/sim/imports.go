@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -152,7 +152,7 @@ func (p *sourcePartition) draw(w *world) {
 }
 
 // send passes appends to the leader in one go, and the outcome of each to done. They are lost if no node serves.
-func (l *importLoad) send(appends []engine.Append, done func(*engine.Append)) {
+func (l *importLoad) send(appends []port.Append, done func(*port.Append)) {
 	w, h := l.w, l.s.serving()
 	w.after(w.between(20*time.Microsecond, 20*time.Millisecond), func() {
 		if h == nil || h.node == nil || h.paused {
@@ -169,7 +169,7 @@ func (l *importLoad) send(appends []engine.Append, done func(*engine.Append)) {
 		in := v.Engine.NewIngress()
 		for i := range appends {
 			a := &appends[i]
-			a.Topic, a.Sink = topic, appendSink(func(a *engine.Append) { w.after(0, func() { done(a) }) })
+			a.Topic, a.Sink = topic, appendSink(func(a *port.Append) { w.after(0, func() { done(a) }) })
 			in.Append(a)
 		}
 		in.Flush()
@@ -180,7 +180,7 @@ func (l *importLoad) send(appends []engine.Append, done func(*engine.Append)) {
 // copySome is one step of an importer: it reads a partition's committed end, and appends what follows it.
 func (l *importLoad) copySome() {
 	partition := uint16(l.w.rng.IntN(len(l.source)))
-	l.send([]engine.Append{{Partition: partition}}, func(probe *engine.Append) {
+	l.send([]port.Append{{Partition: partition}}, func(probe *port.Append) {
 		if probe.Code == 0 && !l.s.quiet {
 			l.copyFrom(partition, probe.Committed+1)
 		}
@@ -190,14 +190,14 @@ func (l *importLoad) copySome() {
 // copyFrom sends a few batches, and the gaps among them, without waiting for responses.
 func (l *importLoad) copyFrom(partition uint16, next uint64) {
 	w, p, afterFinish := l.w, &l.source[partition], l.finished
-	var appends []engine.Append
+	var appends []port.Append
 	parts := 1 + w.rng.IntN(6)
 	for _, e := range p.entries {
 		if e.first < next || parts == 0 {
 			continue
 		}
-		a := engine.Append{Partition: partition, Batch: e.batch}
-		a.Import = engine.Import{First: e.first, TimeMs: unixMs(w.between(0, w.now))}
+		a := port.Append{Partition: partition, Batch: e.batch}
+		a.Import = port.Import{First: e.first, TimeMs: unixMs(w.between(0, w.now))}
 		if e.batch == nil {
 			a.Import.Gap = uint32(e.count)
 		}
@@ -206,7 +206,7 @@ func (l *importLoad) copyFrom(partition uint16, next uint64) {
 		}
 		appends = append(appends, a)
 	}
-	l.send(appends, func(a *engine.Append) {
+	l.send(appends, func(a *port.Append) {
 		if a.Code == 0 {
 			l.checkStoredOnce(place{l.topic, partition, a.First})
 		}

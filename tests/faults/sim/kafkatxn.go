@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -194,17 +195,17 @@ func (l *kafkaLoad) latency() time.Duration {
 	return l.w.between(20*time.Microsecond, 300*time.Microsecond)
 }
 
-// appendSink is a function that implements engine.AppendSink.
-type appendSink func(*engine.Append)
+// appendSink is a function that implements port.AppendSink.
+type appendSink func(*port.Append)
 
-func (f appendSink) Appended(a *engine.Append) { f(a) }
+func (f appendSink) Appended(a *port.Append) { f(a) }
 
 // appendTo sends a to the partition at, and passes its outcome and the leader's epoch to done.
-func (l *kafkaLoad) appendTo(at place, a engine.Append, done func(protocol.ErrorCode, uint32)) {
+func (l *kafkaLoad) appendTo(at place, a port.Append, done func(protocol.ErrorCode, uint32)) {
 	l.w.flood.maybeBurst(0.05)
 	l.onLeader(func(_ *host, v *engine.View) {
 		a.Topic, _ = v.Registry.Topic(at.topic)
-		a.Partition, a.Sink = at.partition, appendSink(func(a *engine.Append) {
+		a.Partition, a.Sink = at.partition, appendSink(func(a *port.Append) {
 			l.w.after(l.latency(), func() { done(a.Code, v.Epoch) })
 		})
 		if a.Topic != nil {
@@ -220,7 +221,7 @@ func (l *kafkaLoad) appendPlain(at place) {
 	tx := l.newTx()
 	tx.commitSent = true
 	b := l.newBatch(tx, at)
-	a := engine.Append{Batch: b, Durability: protocol.DurabilityQuorum}
+	a := port.Append{Batch: b, Durability: protocol.DurabilityQuorum}
 	l.appendTo(at, a, func(code protocol.ErrorCode, _ uint32) {
 		if code == 0 {
 			tx.told = outcomeCommitted

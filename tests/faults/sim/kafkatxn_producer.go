@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -28,7 +29,7 @@ type kafkaProducer struct {
 	began time.Duration
 	v2    bool
 	// last is its newest batch, for the partition lastAt.
-	last   engine.Append
+	last   port.Append
 	lastAt place
 	// firstEpoch and lastEpoch are those of the leaders that have answered the requests of tx.
 	firstEpoch, lastEpoch uint32
@@ -203,12 +204,12 @@ func (p *kafkaProducer) produce() {
 
 func (p *kafkaProducer) appendBatch(at place) {
 	b := p.l.newBatch(p.tx, at)
-	p.sendBatch(at, engine.Append{Batch: b, Transactional: true, FromZero: p.v2, Producer: engine.EpochProducer{
+	p.sendBatch(at, port.Append{Batch: b, Transactional: true, FromZero: p.v2, Producer: port.EpochProducer{
 		ID: uint64(p.producer.ID) | engine.KafkaProducerBit, Epoch: uint16(p.producer.Epoch), Sequence: p.sequences[at],
 	}})
 }
 
-func (p *kafkaProducer) sendBatch(at place, a engine.Append) {
+func (p *kafkaProducer) sendBatch(at place, a port.Append) {
 	p.lastAt, p.last = at, a
 	p.persist(func(finish func(func())) {
 		p.l.appendTo(at, a, func(code protocol.ErrorCode, epoch uint32) {
@@ -230,7 +231,7 @@ func (p *kafkaProducer) sendBatch(at place, a engine.Append) {
 
 // gateClosed asks why the leader of an epoch has refused a batch. The producer must have lost its id, unless the abort
 // died with that leader.
-func (p *kafkaProducer) gateClosed(at place, a engine.Append, epoch uint32) {
+func (p *kafkaProducer) gateClosed(at place, a port.Append, epoch uint32) {
 	p.w.count(kafkaGateClosed)
 	c := p.caller()
 	p.call(func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -40,12 +40,12 @@ func (s *scenario) beginFiles() {
 	})
 }
 
-// SendsFiles implements coord.FileSender.
+// SendsFiles implements port.FileSender.
 func (s *session) SendsFiles() bool { return s.w.files }
 
-// PushFile implements coord.FileSender. It keeps the range for a while, as a slow socket does, and checks that
+// PushFile implements port.FileSender. It keeps the range for a while, as a slow socket does, and checks that
 // retention, deletion and repair have not changed it meanwhile.
-func (s *session) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
+func (s *session) PushFile(head []byte, fd int, off, n int64, owner port.Releaser) {
 	w, h, disk := s.w, s.host, s.host.disk
 	read := func() []byte {
 		b := make([]byte, n)

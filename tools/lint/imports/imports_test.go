@@ -106,28 +106,28 @@ var allowed = map[string]string{
 		"engine/shard/producer engine/shard/split engine/txn/txnrange",
 	"engine/cluster": "ring wal engine engine/cluster/peerwire engine/cluster/replica engine/coord engine/delivery " +
 		"engine/internal/mpsc engine/internal/runloop engine/port engine/shard engine/shard/incarnation",
-	"engine/internal/enginetest": "ring wal engine engine/coord engine/deadletter engine/shard",
+	"engine/internal/enginetest": "ring wal engine engine/coord engine/port engine/deadletter engine/shard",
 
 	"net/internal/portpause":        "",
 	"net/internal/workqueue":        "",
 	"net/peer":                      "engine/cluster/peerwire engine/cluster/replica",
-	"net/native":                    "engine/coord net/native/internal/sendring",
+	"net/native":                    "engine/coord engine/port net/native/internal/sendring",
 	"net/native/internal/sendring":  "",
-	"net/admin":                     "engine engine/coord",
+	"net/admin":                     "engine engine/coord engine/port",
 	"net/kafka/internal/membership": "",
 	"net/kafka/internal/record":     "wal",
-	"net/kafka/internal/api":        "engine engine/coord",
-	"net/kafka/internal/groups": "engine engine/coord net/kafka/internal/api net/kafka/internal/membership " +
+	"net/kafka/internal/api":        "engine engine/port",
+	"net/kafka/internal/groups": "engine engine/coord engine/port net/kafka/internal/api net/kafka/internal/membership " +
 		"net/kafka/internal/reconcile",
 	"net/kafka/internal/reconcile": "",
-	"net/kafka/internal/lag":       "engine/coord",
-	"net/kafka/internal/homelink":  "engine engine/coord net/kafka/internal/api",
-	"net/kafka/internal/share": "engine engine/coord engine/coord/metadata net/kafka/internal/api " +
+	"net/kafka/internal/lag":       "engine/port",
+	"net/kafka/internal/homelink":  "engine engine/coord engine/port net/kafka/internal/api",
+	"net/kafka/internal/share": "engine engine/coord engine/port engine/coord/metadata net/kafka/internal/api " +
 		"net/kafka/internal/groups net/kafka/internal/record net/internal/workqueue",
-	"net/kafka": "engine engine/coord engine/coord/metadata net/kafka/internal/api net/kafka/internal/groups " +
+	"net/kafka": "engine engine/coord engine/port engine/coord/metadata net/kafka/internal/api net/kafka/internal/groups " +
 		"net/kafka/internal/record net/kafka/internal/share net/kafka/internal/transactions " +
 		"net/kafka/internal/homelink net/kafka/internal/lag net/internal/portpause net/internal/workqueue",
-	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
+	"net/kafka/internal/transactions": "engine/port net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",
 	"cmd/internal/cli":               "cmd/internal/exit",

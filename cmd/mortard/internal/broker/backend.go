@@ -88,7 +88,7 @@ func (standalone) addStats(snap *admin.Snapshot, st *engine.Stats) {
 		return
 	}
 	snap.Storage = append(snap.Storage, metrics.DiskFull(st.Full))
-	snap.Levels = []admin.NodeLevel{
+	snap.Levels = []feature.NodeStatus{
 		{NodeID: snap.NodeID, Persisted: snap.Coord.FeatureLevel, Supported: uint16(feature.Newest), Reachable: true},
 	}
 }

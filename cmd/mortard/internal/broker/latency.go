@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/waits/diagnosis"
 )
 
 // Registry implements admin.RegistrySource.
-func (s *source) Registry() *coord.Registry {
+func (s *source) Registry() *port.Registry {
 	if b := s.currentBackend(); b != nil {
 		return b.View().Registry
 	}

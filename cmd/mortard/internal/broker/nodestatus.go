@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/health"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
@@ -63,16 +64,16 @@ func (n *node) addStats(snap *admin.Snapshot, st *engine.Stats) {
 }
 
 // knownLevels returns the nodes' feature levels, ordered by node.
-func (n *node) knownLevels(isLeader bool) (levels []admin.NodeLevel) {
+func (n *node) knownLevels(isLeader bool) (levels []feature.NodeStatus) {
 	reports := n.FeatureLevels()
 	if !isLeader {
 		reports = reports[:1] // followers do not hear from each other
 	}
 	for _, r := range reports {
-		levels = append(levels, admin.NodeLevel{
+		levels = append(levels, feature.NodeStatus{
 			NodeID: int(r.Node) - 1, Persisted: r.Persisted, Supported: r.Supported, Reachable: r.Reachable,
 		})
 	}
-	slices.SortFunc(levels, func(a, b admin.NodeLevel) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortFunc(levels, func(a, b feature.NodeStatus) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	return levels
 }

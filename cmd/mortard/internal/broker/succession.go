@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/peer"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -116,11 +116,11 @@ func (s succession) peerAway() bool {
 
 // transferCaller receives the response to one well-formed TRANSFER, for which a node calls only Complete and Flush.
 type transferCaller struct {
-	coord.Client
+	port.Client
 	response chan error
 }
 
-// Complete implements coord.Client.
+// Complete implements port.Client.
 func (c *transferCaller) Complete(_ uint64, frame []byte) {
 	op, payload, _, err := protocol.ParseFrameV2(frame)
 	if err == nil && op == protocol.OpErr {
@@ -132,5 +132,5 @@ func (c *transferCaller) Complete(_ uint64, frame []byte) {
 	c.response <- err
 }
 
-// Flush implements coord.Client.
+// Flush implements port.Client.
 func (c *transferCaller) Flush() {}

@@ -5,8 +5,8 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/cluster"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
@@ -53,7 +53,7 @@ func ShardLinks(logs []peer.LogStats) (list []admin.Counter) {
 
 // Replicas returns the metrics of how far each node has replicated a shard's log. The leader reports all nodes,
 // and a follower only itself.
-func Replicas(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
+func Replicas(shard int, list []port.ReplicaStats) (counters []admin.Counter) {
 	for i := range list {
 		for _, c := range []admin.Counter{
 			{Name: "mortarmq_replica_flush_seconds", Help: "Running median of the time until a round is durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: list[i].Pace.Seconds()},

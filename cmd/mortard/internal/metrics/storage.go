@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -40,7 +40,7 @@ func Device(d admin.Device) []admin.Counter {
 }
 
 // Shard describes one shard.
-func Shard(shard string, s *engine.ShardStats) []admin.Counter {
+func Shard(shard string, s *port.ShardStats) []admin.Counter {
 	list := []admin.Counter{
 		{Name: "mortarmq_shard_rounds_total", Help: "Rounds (group-commit batches) committed to the journal.", Value: float64(s.Rounds)},
 		{Name: "mortarmq_shard_rounds_held_total", Value: float64(s.HeldRounds),
@@ -94,7 +94,7 @@ func ringCounters(name string, r *ring.Stats) []admin.Counter {
 }
 
 // searchCounters describes a shard's key indexes and searches.
-func searchCounters(s *engine.ShardStats) []admin.Counter {
+func searchCounters(s *port.ShardStats) []admin.Counter {
 	return []admin.Counter{
 		{Name: "mortarmq_key_index_entries_total", Help: "Keys and message ids added to indexes.", Value: float64(s.Keys.Entries)},
 		{Name: "mortarmq_key_index_written_bytes_total", Help: "Bytes written to key index files.", Value: float64(s.Keys.WrittenBytes)},

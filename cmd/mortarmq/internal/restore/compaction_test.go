@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -19,7 +20,7 @@ func (b *broker) update(keys, value string, survivors uint64) {
 		for _, key := range []byte(keys) {
 			builder.Add(&batch.Message{Key: []byte{key}, Value: append([]byte{key}, value...)})
 		}
-		a := engine.Append{Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: b}
+		a := port.Append{Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: b}
 		b.submit(func(in *engine.Ingress) { in.Append(&a) })
 		if <-b.done; a.Code != 0 {
 			b.t.Fatalf("appending %q: %v", value, a.Code)

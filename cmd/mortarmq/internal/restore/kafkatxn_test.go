@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
@@ -20,11 +20,11 @@ import (
 
 // broker is an engine with two shards, and a connection to it that has one request at a time.
 type broker struct {
-	coord.Client // for the methods that these requests do not cause
-	t            *testing.T
-	e            *engine.Engine
-	frames       chan []byte
-	done         chan struct{}
+	port.Client // for the methods that these requests do not cause
+	t           *testing.T
+	e           *engine.Engine
+	frames      chan []byte
+	done        chan struct{}
 }
 
 func openBroker(t *testing.T, dir string, tune ...func(*engine.Options)) *broker {
@@ -50,7 +50,7 @@ func check(t *testing.T, err error) {
 func (b *broker) ID() uint64                      { return 1 }
 func (b *broker) Flush()                          {}
 func (b *broker) Complete(_ uint64, frame []byte) { b.frames <- bytes.Clone(frame) }
-func (b *broker) Appended(*engine.Append)         { b.done <- struct{}{} }
+func (b *broker) Appended(*port.Append)           { b.done <- struct{}{} }
 func (b *broker) ReadDone(*engine.Read)           { b.done <- struct{}{} }
 
 func (b *broker) submit(f func(*engine.Ingress)) {
@@ -106,9 +106,9 @@ func (b *broker) begin(id, value string) kafkatxn.Caller {
 		})
 		var builder batch.Builder
 		builder.Add(&batch.Message{Value: []byte(value)})
-		a := engine.Append{
+		a := port.Append{
 			Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Transactional: true, Sink: b,
-			Producer: engine.EpochProducer{
+			Producer: port.EpochProducer{
 				ID: uint64(c.Producer.ID) | engine.KafkaProducerBit, Epoch: uint16(c.Producer.Epoch),
 			},
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -18,7 +19,7 @@ func (b *broker) publish(name, value string) {
 	topic, _ := b.e.View().Registry.ByName(name)
 	var builder batch.Builder
 	builder.Add(&batch.Message{Value: []byte(value)})
-	a := engine.Append{Topic: topic, Batch: builder.Finish(nil, batch.None), Sink: b}
+	a := port.Append{Topic: topic, Batch: builder.Finish(nil, batch.None), Sink: b}
 	b.submit(func(in *engine.Ingress) { in.Append(&a) })
 	if <-b.done; a.Code != 0 {
 		b.t.Fatalf("appending %q: %v", value, a.Code)

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
@@ -53,7 +53,7 @@ type Call struct {
 	// FromOperator is set if the request comes from the HTTP API and not from a Kafka client.
 	FromOperator bool
 	// ReadPartitionEnd returns the offset of the next message in a partition of this replica group.
-	ReadPartitionEnd func(t *coord.Topic, partition int32) (end int64, ok bool)
+	ReadPartitionEnd func(t *port.Topic, partition int32) (end int64, ok bool)
 }
 
 // RefreshView replaces View with the broker's current one.
@@ -75,7 +75,7 @@ func ValidTopic(name string) bool {
 
 // Topic finds a topic, or returns the error code. It does not check authorization. Only a leader that holds its lease
 // reports a topic as unknown, because that error makes consumers give up their position.
-func (c *Call) Topic(name string) (*coord.Topic, int16) {
+func (c *Call) Topic(name string) (*port.Topic, int16) {
 	r := c.View.Registry
 	switch {
 	case !ValidTopic(name):

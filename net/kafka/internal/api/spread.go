@@ -2,7 +2,7 @@ package api
 
 import (
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -27,7 +27,7 @@ func IsKnownNonCoordinator(v *engine.View) bool {
 }
 
 // IsTopicVisible reports whether Kafka clients can use a local topic.
-func IsTopicVisible(r *coord.Registry, t *coord.Topic) bool {
+func IsTopicVisible(r *port.Registry, t *port.Topic) bool {
 	switch s := r.KafkaHome(); {
 	case !ValidTopic(t.Name):
 		return false
@@ -39,7 +39,7 @@ func IsTopicVisible(r *coord.Registry, t *coord.Topic) bool {
 }
 
 // TotalPartitionCount returns how many partitions Kafka clients see in a topic, in all replica groups.
-func TotalPartitionCount(t *coord.Topic) int32 {
+func TotalPartitionCount(t *port.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.Partitions())
 	}
@@ -50,7 +50,7 @@ func TotalPartitionCount(t *coord.Topic) int32 {
 // It does if the first placement of the topic's route names this replica group's cluster id. A home that was restored
 // from a backup has another id until the controller updates the route, and may lack partitions that were added after
 // the backup.
-func OwnsPartitionCount(v *engine.View, t *coord.Topic) bool {
+func OwnsPartitionCount(v *engine.View, t *port.Topic) bool {
 	return t.Route.Shares[0].ClusterID == v.ClusterID
 }
 
@@ -64,7 +64,7 @@ func IsPendingRestoredHome(v *engine.View) bool {
 
 // PlacementPartitionBase returns the number by which Kafka clients know the first partition of t that this replica
 // group stores. It is 0 unless t is a spread topic.
-func PlacementPartitionBase(t *coord.Topic) int32 {
+func PlacementPartitionBase(t *port.Topic) int32 {
 	if t.Route != nil {
 		return int32(t.Route.FirstPartition(t.Route.Local))
 	}
@@ -73,7 +73,7 @@ func PlacementPartitionBase(t *coord.Topic) int32 {
 
 // LocalPartition converts a partition number that Kafka clients use to the partition's number in the local topic t,
 // which may be nil. For a spread topic, the result is valid only if Call.HoldsPartition is true.
-func LocalPartition(t *coord.Topic, partition int32) uint16 {
+func LocalPartition(t *port.Topic, partition int32) uint16 {
 	if t != nil {
 		partition -= PlacementPartitionBase(t)
 	}
@@ -82,7 +82,7 @@ func LocalPartition(t *coord.Topic, partition int32) uint16 {
 
 // HoldsPartition reports whether this replica group stores the given partition of the spread topic t. A copy that was
 // restored from a backup holds no partition until the route names its cluster id.
-func (c *Call) HoldsPartition(t *coord.Topic, partition int32) bool {
+func (c *Call) HoldsPartition(t *port.Topic, partition int32) bool {
 	share, _, ok := t.Route.Locate(int(partition))
 	return ok && share == t.Route.Local && t.Route.Shares[share].ClusterID == c.View.ClusterID
 }
@@ -108,7 +108,7 @@ func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.LeaderEpochBase() 
 
 // findSpreadTopic finds a spread topic for Call.Topic, or returns the error code. A secondary uses it for every topic
 // name.
-func (c *Call) findSpreadTopic(name string) (*coord.Topic, int16) {
+func (c *Call) findSpreadTopic(name string) (*port.Topic, int16) {
 	r := c.View.Registry
 	s, route := KafkaClusterMembership(&c.View), r.Route(name)
 	t, stored := r.ByName(name)
@@ -127,7 +127,7 @@ func (c *Call) findSpreadTopic(name string) (*coord.Topic, int16) {
 
 // LocalTopicID returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it,
 // and returns zero for other topics.
-func LocalTopicID(v *engine.View, t *coord.Topic) [16]byte {
+func LocalTopicID(v *engine.View, t *port.Topic) [16]byte {
 	switch s := KafkaClusterMembership(v); {
 	case !s.IsSecondary():
 		return DeriveTopicID(KafkaClusterID(v), t)

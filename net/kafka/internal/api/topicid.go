@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 )
 
 // KafkaClusterID returns the cluster id that Kafka clients see. Unlike the native cluster id, it stays the same when
@@ -25,7 +25,7 @@ func KafkaClusterID(v *engine.View) [16]byte {
 // DeriveTopicID computes the Kafka id of a topic. The parameter origin is the cluster id that Kafka clients see. A
 // later topic with the same name or native id gets a different Kafka id. While origin is zero the result is zero, which
 // Kafka takes as no id.
-func DeriveTopicID(origin [16]byte, t *coord.Topic) (id [16]byte) {
+func DeriveTopicID(origin [16]byte, t *port.Topic) (id [16]byte) {
 	if origin != id {
 		be := binary.BigEndian
 		sum := sha256.Sum256(be.AppendUint64(be.AppendUint16(origin[:], t.ID), t.Incarnation))

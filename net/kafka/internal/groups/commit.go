@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -31,7 +31,7 @@ func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 
 // locatePartition returns the partition of topic with the given index, or an error code. The parameter code is the
 // error from looking up the topic. If it is not 0, locatePartition returns it.
-func locatePartition(topic *coord.Topic, code int16, index int32) (partition, int16) {
+func locatePartition(topic *port.Topic, code int16, index int32) (partition, int16) {
 	if code != 0 {
 		return partition{}, code
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
@@ -51,7 +51,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 // topicsOfAssignments returns, by Kafka topic id, the topics in which the members hold partitions. These are normally among the
 // group's own topics. If a member is still giving up another topic, the result also includes all topics that the caller
 // may see.
-func (s *groupSummary) topicsOfAssignments(c *api.Call) map[[16]byte]*coord.Topic {
+func (s *groupSummary) topicsOfAssignments(c *api.Call) map[[16]byte]*port.Topic {
 	source := topicSourceOf(&c.View)
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.TopicID] == nil }
@@ -67,7 +67,7 @@ func (s *groupSummary) topicsOfAssignments(c *api.Call) map[[16]byte]*coord.Topi
 }
 
 func (s *groupSummary) describeConsumerGroup(
-	out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic,
+	out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*port.Topic,
 ) {
 	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocolName
 	for _, m := range s.consumerMembers {
@@ -85,7 +85,7 @@ func (s *groupSummary) describeConsumerGroup(
 	}
 }
 
-func namedAssignment(partitions []reconcile.Partition, topics map[[16]byte]*coord.Topic) (a kmsg.Assignment) {
+func namedAssignment(partitions []reconcile.Partition, topics map[[16]byte]*port.Topic) (a kmsg.Assignment) {
 	for _, t := range groupByTopic(partitions) {
 		if topic := topics[t.TopicID]; topic != nil {
 			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{

@@ -3,7 +3,7 @@ package groups
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -21,7 +21,7 @@ func (co *Coordinator) GroupsReading(topic string) (groups []string, ok bool) {
 // Otherwise a consumer might start at the end of a new partition, and miss what producers have already written.
 //
 // PrepareTopicGrowth returns how many offsets it added, and reports whether all are committed.
-func (co *Coordinator) PrepareTopicGrowth(topic *coord.Topic, total int) (added int, ok bool) {
+func (co *Coordinator) PrepareTopicGrowth(topic *port.Topic, total int) (added int, ok bool) {
 	full := false
 	ok = co.forEachGroupReading(topic.Name, func(t *leaderTerm, o *offsetStore, group string) {
 		starts := map[partition]committedOffset{}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -130,7 +130,7 @@ func (l *Lookups) Awaits(c *api.Call) bool {
 }
 
 // NoteListed records an offset that ListOffsets has returned.
-func (l *Lookups) NoteListed(c *api.Call, topic *coord.Topic, index int32, offset int64) {
+func (l *Lookups) NoteListed(c *api.Call, topic *port.Topic, index int32, offset int64) {
 	p, _ := partitionOf(topic, index)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -140,7 +140,7 @@ func (l *Lookups) NoteListed(c *api.Call, topic *coord.Topic, index int32, offse
 }
 
 // NoteFetch records the offset from which a client fetches.
-func (l *Lookups) NoteFetch(c *api.Call, topic *coord.Topic, index int32, offset int64) {
+func (l *Lookups) NoteFetch(c *api.Call, topic *port.Topic, index int32, offset int64) {
 	p, _ := partitionOf(topic, index)
 	var groups []askedGroup
 	l.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -31,17 +32,17 @@ type partition struct {
 	topicID, index uint16
 }
 
-func partitionOf(t *coord.Topic, index int32) (p partition, exists bool) {
+func partitionOf(t *port.Topic, index int32) (p partition, exists bool) {
 	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < api.TotalPartitionCount(t)
 }
 
-// topicIndex is the part of coord.Registry that offsets need.
+// topicIndex is the part of port.Registry that offsets need.
 type topicIndex interface {
-	Topic(id uint16) (*coord.Topic, bool)
+	Topic(id uint16) (*port.Topic, bool)
 }
 
 // findTopic returns p's topic, or nil if it was deleted.
-func (p partition) findTopic(topics topicIndex) *coord.Topic {
+func (p partition) findTopic(topics topicIndex) *port.Topic {
 	if t, ok := topics.Topic(p.topicID); ok && t.Incarnation == p.incarnation {
 		return t
 	}

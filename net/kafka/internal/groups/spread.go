@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -87,7 +88,7 @@ func (s *partitionBounds) appendIfStale(list []stat.Unreachable) []stat.Unreacha
 
 // withDefaultEpoch fills in a missing leader epoch for an offset in a secondary's partition. It uses the lowest epoch
 // since the secondary's last restore, because a consumer detects a restore only if it has an epoch.
-func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committedOffset {
+func withDefaultEpoch(r *port.Registry, p partition, o committedOffset) committedOffset {
 	if o.leaderEpoch >= 0 || o.nextOffset < 0 || !r.KafkaHome().IsHome() {
 		return o
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -18,7 +19,7 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 		}},
 	}
 	r := groupWithOffsets{groupSummary: groupSummary{topics: []string{"t"}}}
-	source := topicSource{registry: new(coord.Registry)}
+	source := topicSource{registry: new(port.Registry)}
 	for i := range uint16(3) {
 		r.offsets = append(r.offsets, offsetCopy{partition{index: i}, 10})
 	}

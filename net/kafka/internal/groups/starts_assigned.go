@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
@@ -82,7 +83,7 @@ func (t *leaderTerm) expectFirstFetches(group string, assigned map[partition]boo
 }
 
 // endOf returns the offset of the next message of a partition, which may be in another replica group.
-func (co *Coordinator) endOf(c *api.Call, topic *coord.Topic, index int32) (end int64, known bool) {
+func (co *Coordinator) endOf(c *api.Call, topic *port.Topic, index int32) (end int64, known bool) {
 	if topic.Route == nil || c.HoldsPartition(topic, index) {
 		return c.ReadPartitionEnd(topic, index)
 	}

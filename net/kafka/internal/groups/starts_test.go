@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -103,7 +104,7 @@ func TestStarts_AreBounded(t *testing.T) {
 
 type oneTopic struct{}
 
-func (oneTopic) Topic(id uint16) (*coord.Topic, bool) { return new(coord.Topic), id == 0 }
+func (oneTopic) Topic(id uint16) (*port.Topic, bool) { return new(port.Topic), id == 0 }
 
 func TestStarts_EndWithACommitTheirTopicOrADayWithoutUse(t *testing.T) {
 	var s startTable
@@ -139,7 +140,7 @@ func TestStats_CountFromTheStartUntilTheFirstCommit(t *testing.T) {
 			groupSummary: groupSummary{topics: []string{"t"}}, offsets: c.committed, starts: map[partition]groupStart{{}: c.start},
 		}
 		c.want.End = 10
-		if got := r.stats(topics, topicSource{registry: new(coord.Registry)}, nil).Topics[0].Partitions[0]; got != c.want {
+		if got := r.stats(topics, topicSource{registry: new(port.Registry)}, nil).Topics[0].Partitions[0]; got != c.want {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}
@@ -147,7 +148,7 @@ func TestStats_CountFromTheStartUntilTheFirstCommit(t *testing.T) {
 
 func TestLookups_IgnoreAClientThatHasDisconnected(t *testing.T) {
 	connection, disconnect := context.WithCancel(t.Context())
-	tool, topic := &api.Call{Context: connection}, new(coord.Topic)
+	tool, topic := &api.Call{Context: connection}, new(port.Topic)
 	l := newLookups(func(group string, _ partition, _ int64) { t.Errorf("%s has got a start", group) })
 	l.begin(tool, "mistyped", partition{}, -1)
 	disconnect()
@@ -160,7 +161,7 @@ func TestLookups_BoundTheNamesOfTheirGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nameLen = 512
 		l := newLookups(func(group string, _ partition, _ int64) { t.Errorf("%s has got a start", group) })
-		c, topic := &api.Call{Context: t.Context()}, &coord.Topic{Partitions: 1}
+		c, topic := &api.Call{Context: t.Context()}, &port.Topic{Partitions: 1}
 		for i := range uint64(maxLookupNameBytes / nameLen) {
 			l.begin(c, fmt.Sprintf("%0*d", nameLen, i), partition{incarnation: i + 1}, -1)
 		}
@@ -195,7 +196,7 @@ func TestLookups_NeedAFetchFromTheListedOffset(t *testing.T) {
 		"one of two has listed":    {[]string{"a", "b"}, []int64{5}, "app", 0, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			got, app, topic := map[string]int64{}, &api.Call{Context: t.Context(), ClientID: "app"}, new(coord.Topic)
+			got, app, topic := map[string]int64{}, &api.Call{Context: t.Context(), ClientID: "app"}, new(port.Topic)
 			l := newLookups(func(group string, _ partition, offset int64) { got[group] = offset })
 			for _, group := range c.groups {
 				l.begin(app, group, partition{}, -1)

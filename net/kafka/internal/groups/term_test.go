@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
@@ -79,9 +80,9 @@ func (f *fakeTable) KafkaRows(context.Context) (rows []coord.Row, _ error) {
 	return rows, nil
 }
 
-type fakeTopics map[uint16]*coord.Topic
+type fakeTopics map[uint16]*port.Topic
 
-func (f fakeTopics) Topic(id uint16) (*coord.Topic, bool) { return f[id], f[id] != nil }
+func (f fakeTopics) Topic(id uint16) (*port.Topic, bool) { return f[id], f[id] != nil }
 
 // rig is a leader on a fake table, with a fake clock.
 type rig struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
@@ -26,7 +26,7 @@ const (
 
 // topicSource implements reconcile.TopicSource for one registry.
 type topicSource struct {
-	registry  *coord.Registry
+	registry  *port.Registry
 	clusterID [16]byte
 }
 
@@ -47,8 +47,8 @@ func (s topicSource) toReconcilePartition(p partition) reconcile.Partition {
 }
 
 // byID looks up the named topics, and returns those that exist by their Kafka topic id.
-func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
-	topics := map[[16]byte]*coord.Topic{}
+func (s topicSource) byID(names []string) map[[16]byte]*port.Topic {
+	topics := map[[16]byte]*port.Topic{}
 	for _, name := range names {
 		if t, ok := s.registry.ByName(name); ok {
 			topics[api.DeriveTopicID(s.clusterID, t)] = t
@@ -73,13 +73,13 @@ func groupByTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroup
 // concurrent use.
 type patternCache struct {
 	mu        sync.Mutex
-	registry  *coord.Registry
+	registry  *port.Registry
 	matches   map[string][]string
 	usedBytes int
 }
 
 // match returns the sorted topics whose whole name matches. The caller must not modify the list.
-func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]string, error) {
+func (pc *patternCache) match(registry *port.Registry, pattern string) ([]string, error) {
 	pc.mu.Lock()
 	names, cached := pc.matches[pattern]
 	cached = cached && pc.registry == registry

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -191,7 +191,7 @@ type directoryCache struct {
 type cachedDirectory struct {
 	kafkahome.Directory
 	digest   kafkahome.ID
-	registry *coord.Registry
+	registry *port.Registry
 }
 
 // forView returns the topic directory for a view. The home builds it from its topics, and a secondary uses its stored

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -36,7 +36,7 @@ type Source struct {
 	Context context.Context
 	// Now is the broker's time.
 	Now   time.Time
-	Topic func(name string) (*coord.Topic, bool)
+	Topic func(name string) (*port.Topic, bool)
 	// FindAges returns a result for each position in a replica group. An empty name means the local one.
 	FindAges func(ctx context.Context, replicaGroup string, at []stat.LogPosition) ([]stat.MessageAge, error)
 }

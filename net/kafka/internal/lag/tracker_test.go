@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
@@ -21,7 +21,7 @@ type rig struct {
 	t            *testing.T
 	tracker      Tracker
 	start        time.Time
-	topic        coord.Topic
+	topic        port.Topic
 	firstVisible uint64
 	searchTime   time.Duration
 	searched     []uint64
@@ -55,7 +55,7 @@ func (r *rig) want(replicaGroup string, committed int64, want time.Duration) {
 	began := time.Now()
 	r.tracker.Fill(r.t.Context(), []stat.KafkaGroup{{Topics: []stat.KafkaTopic{read}}}, Source{
 		Context: r.t.Context(), Now: time.Now(), FindAges: r.findAges,
-		Topic: func(string) (*coord.Topic, bool) { return &r.topic, true },
+		Topic: func(string) (*port.Topic, bool) { return &r.topic, true },
 	})
 	got := unknown
 	if ms := read.LagMs(); ms != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -22,7 +22,7 @@ type sessionRequest struct {
 
 // resolveTopic finds a topic that the caller may consume. If the topic exists but the caller has no grant for it, it
 // returns both the topic and the refusal.
-func (x *sessionRequest) resolveTopic(id [16]byte) (*coord.Topic, refusal) {
+func (x *sessionRequest) resolveTopic(id [16]byte) (*port.Topic, refusal) {
 	name := x.co.opts.TopicName(x.call, id)
 	if name == "" {
 		return nil, refusal{code: api.ErrUnknownTopicID}
@@ -53,7 +53,7 @@ type pendingAck struct {
 }
 
 // submitAcks sends the acknowledgements of a partition. t and r are the results of resolveTopic.
-func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, ranges []ackRange, renews bool) pendingAck {
+func (x *sessionRequest) submitAcks(at partitionID, t *port.Topic, r refusal, ranges []ackRange, renews bool) pendingAck {
 	if r = checkPartition(t, r, at.index); r.code == 0 {
 		r = checkRanges(ranges, renews)
 	}
@@ -71,7 +71,7 @@ func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, r
 	return pendingAck{refusal: errNotHeld}
 }
 
-func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
+func checkPartition(t *port.Topic, r refusal, index int32) refusal {
 	if r.code == 0 && (index < 0 || index >= int32(t.Partitions)) {
 		r.code = api.ErrUnknownTopicOrPartition
 	}

@@ -2,7 +2,7 @@ package share
 
 import (
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
@@ -28,7 +28,7 @@ type codecSampler struct {
 
 // sampleIfDue is called with the records of each response. If a sample is due, it reads the codec of one record's batch
 // and updates c.codec.
-func (c *codecSampler) sampleIfDue(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
+func (c *codecSampler) sampleIfDue(e *engine.Engine, t *port.Topic, records []workqueue.Record) {
 	r := &records[len(records)/2]
 	if len(records)*record.MaxShareFetchLen(&r.Stored) < minSampledBytes {
 		return
@@ -51,7 +51,7 @@ func (s readDoneSignal) ReadDone(*engine.Read) { close(s) }
 
 // storedCodec returns the codec of the stored batch that contains r. ok is false if the batch cannot be read from the
 // log.
-func storedCodec(e *engine.Engine, t *coord.Topic, r *workqueue.Record) (codec batch.Codec, ok bool) {
+func storedCodec(e *engine.Engine, t *port.Topic, r *workqueue.Record) (codec batch.Codec, ok bool) {
 	done := make(readDoneSignal)
 	read := engine.Read{Topic: t, Partition: r.Partition, From: r.Sequence, MaxBytes: 1, Sink: done}
 	in := e.NewIngress()

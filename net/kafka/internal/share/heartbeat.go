@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -40,7 +40,7 @@ func mayUseGroup(c *api.Call, group string) bool {
 }
 
 // topicFor finds a topic, after checking that the caller may do action on it for the group. It refuses spread topics.
-func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Topic, refusal) {
+func topicFor(c *api.Call, action access.Action, name, group string) (*port.Topic, refusal) {
 	if !c.May(access.Need{Action: action, Topic: name, Group: group}) {
 		return nil, errTopicDenied
 	}
@@ -52,7 +52,7 @@ func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Top
 	return t, refusal{code: code}
 }
 
-func topicID(c *api.Call, t *coord.Topic) [16]byte {
+func topicID(c *api.Call, t *port.Topic) [16]byte {
 	return api.DeriveTopicID(api.KafkaClusterID(&c.View), t)
 }
 

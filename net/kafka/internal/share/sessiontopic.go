@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
@@ -19,7 +19,7 @@ const settingsRefreshInterval = time.Second
 // sessionTopic is one topic of a share session. The session's mutex guards it.
 type sessionTopic struct {
 	id    [16]byte
-	topic *coord.Topic
+	topic *port.Topic
 	// partitionInSession is indexed by partition, and is true for the partitions that the client has added to the
 	// session.
 	partitionInSession []bool

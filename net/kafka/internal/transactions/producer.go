@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
@@ -100,7 +100,7 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest, memory *headro
 
 // locatePartition returns the partition of t with the given index, or an error code. The parameter code is the error
 // from looking up the topic. If it is not 0, locatePartition returns it.
-func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
+func locatePartition(t *port.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
 	switch {
 	case code != 0:
 		return kafkatxn.Partition{}, code
