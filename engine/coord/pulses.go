@@ -6,7 +6,7 @@ import "github.com/mortarmq/mortarmq/internal/loopwatch"
 func (c *Coordinator) Loops() []loopwatch.Loop {
 	loops := []loopwatch.Loop{
 		{
-			Name: "coordinator", Pulse: &c.loops.CoordinatorPulse, Wake: c.mailbox.queue.Rouse,
+			Name: "coordinator", Pulse: &c.loops.CoordinatorPulse, Wake: c.mailbox.queue.Wake,
 			Frame: "coord.(*Coordinator)",
 		},
 	}

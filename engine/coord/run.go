@@ -76,7 +76,7 @@ func (c *Coordinator) tryInlineTurn() {
 		c.turnMu.Unlock()
 	}
 	if dueEarlier {
-		c.mailbox.queue.Rouse() // wake Run's goroutine, so that it shortens its sleep
+		c.mailbox.queue.Wake() // wake Run's goroutine, so that it shortens its sleep
 	} else {
 		c.mailbox.queue.Nudge() // wake it only if events are still queued
 	}

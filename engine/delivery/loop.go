@@ -267,7 +267,7 @@ func (d *Loop) Lend() {
 	}
 	if early {
 		// The inline turn has left a checkpoint, or a timer that is due before Run's goroutine would wake by itself.
-		d.inbox.Rouse()
+		d.inbox.Wake()
 	} else {
 		d.inbox.Nudge()
 	}
@@ -276,7 +276,7 @@ func (d *Loop) Lend() {
 // StallWatchInfo returns what package loopwatch needs to detect that this loop has stalled. Any goroutine may call it.
 func (d *Loop) StallWatchInfo() loopwatch.Loop {
 	return loopwatch.Loop{
-		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse,
+		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Wake,
 		Frame: "delivery.(*Loop)",
 	}
 }

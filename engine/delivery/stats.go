@@ -113,8 +113,10 @@ func (s *Service) PublishToAckLatency() Quantiles {
 }
 
 func addCursorCounts(a, b ledger.Counts) ledger.Counts {
-	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried,
-		Skipped: a.Skipped + b.Skipped}
+	return ledger.Counts{
+		Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped,
+		DeadLettered: a.DeadLettered + b.DeadLettered, Skipped: a.Skipped + b.Skipped,
+	}
 }
 
 // FillGroupStats fills in the counters of g.
@@ -223,7 +225,7 @@ func (g *GroupStats) addCursor(i int, first bool, s *ledger.Stats) {
 	g.Acknowledged += s.Acked
 	g.Dropped += s.Dropped
 	g.Skipped += s.Skipped
-	g.DLQ += s.Buried
+	g.DLQ += s.DeadLettered
 	if i < len(g.Parts) {
 		p := &g.Parts[i]
 		p.Lag, p.InFlight = max(p.Lag, s.Depth), p.InFlight+s.InFlight
@@ -293,6 +295,6 @@ func (s *Service) FillTopicStats(t *TopicStats) {
 		}
 		t.Delivered += n.Acked
 		t.Dropped += n.Dropped
-		t.DLQ += n.Buried
+		t.DLQ += n.DeadLettered
 	}
 }

@@ -202,9 +202,9 @@ func (t *trace) setPossibleOutcomes(rd *groupReader, row *traceRow) {
 			row.possibleOutcomes = append(row.possibleOutcomes, s)
 		}
 	}
-	row.State, row.cursorDeadLetterCount = protocol.TraceFinished, n.Buried
+	row.State, row.cursorDeadLetterCount = protocol.TraceFinished, n.DeadLettered
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
-	allow(protocol.TraceDeadLettered, n.Buried > 0)
+	allow(protocol.TraceDeadLettered, n.DeadLettered > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
 	// Cursor.Absent counts two kinds of message: those that retention removed before the cursor reached them, and those
 	// that a reset skipped. This message may be of the first kind if it is no longer stored. It may be of the second
@@ -213,7 +213,7 @@ func (t *trace) setPossibleOutcomes(rd *groupReader, row *traceRow) {
 		(t.result.StoredAtMs == 0 || n.Start >= ledgerSeq(rd.part.First)))
 	// A message is dropped without a dead letter only in a broadcast group, in a dead-letter topic, or when it is no
 	// longer stored.
-	allow(protocol.TraceDropped, n.Dropped > n.Buried &&
+	allow(protocol.TraceDropped, n.Dropped > n.DeadLettered &&
 		(rd.group.isBroadcast || t.part.holdsDeadLetters || t.result.StoredAtMs == 0))
 }
 

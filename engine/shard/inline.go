@@ -42,7 +42,7 @@ func (s *Shard) runInline() (urgent bool) {
 		wake := s.inlineTurn()
 		urgent = s.inline.unlock() || urgent
 		if wake {
-			s.inbox.Rouse()
+			s.inbox.Wake()
 			break
 		}
 	}

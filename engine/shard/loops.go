@@ -10,9 +10,9 @@ import (
 func (set Set) Loops() (loops []loopwatch.Loop) {
 	for _, s := range set {
 		loops = append(loops, loopwatch.Loop{
-			Name: fmt.Sprintf("shard %d", s.id), Pulse: &s.pulse, Wake: s.inbox.Rouse, Frame: "shard.(*Shard)",
+			Name: fmt.Sprintf("shard %d", s.id), Pulse: &s.pulse, Wake: s.inbox.Wake, Frame: "shard.(*Shard)",
 		}, loopwatch.Loop{
-			Name: fmt.Sprintf("store %d", s.id), Pulse: &s.storeLoop.pulse, Wake: s.storeLoop.inbox.Rouse,
+			Name: fmt.Sprintf("store %d", s.id), Pulse: &s.storeLoop.pulse, Wake: s.storeLoop.inbox.Wake,
 			Frame: "shard.(*storeLoop)",
 		})
 	}

@@ -35,9 +35,6 @@ var vocabulary = map[string]string{
 	"summon, summons, summoned, summoning": "wake, or request",
 }
 
-// releasedNames cannot change, because programs use them.
-var releasedNames = []string{"Buried", "Burying", "EventGivesWay", "EventMuffled", "Rouse"}
-
 // releasedStrings are an event id and a mutant's name.
 var releasedStrings = []string{"delivery.timer_parcels_lost", "trim-ahead-of-parcels"}
 
@@ -52,12 +49,9 @@ var usualTerms = func() map[string]string {
 	return terms
 }()
 
-// words splits text at everything but letters, and at camel case. It returns lower case, and omits releasedNames.
+// words splits text at everything but letters, and at camel case. It returns lower case.
 func words(text string) (list []string) {
 	for name := range strings.FieldsFuncSeq(text, func(r rune) bool { return !unicode.IsLetter(r) }) {
-		if slices.Contains(releasedNames, name) {
-			continue
-		}
 		upper := func(i int) bool { return i < len(name) && 'A' <= name[i] && name[i] <= 'Z' }
 		start := 0
 		for i := 1; i <= len(name); i++ {
@@ -125,9 +119,9 @@ func TestWording_PlantedWordsAreFound(t *testing.T) {
 	}
 }
 
-func TestWording_OtherWordsAndReleasedNamesPass(t *testing.T) {
+func TestWording_OtherWordsPass(t *testing.T) {
 	for _, body := range []string{
-		"// We recommend to amend the position record.", "var Test_ANewLeader, unlessHung bool", "q.Rouse() // see Buried",
+		"// We recommend to amend the position record.", "var Test_ANewLeader, unlessHung bool",
 	} {
 		wantProblems(t, "engine/a.go", body, 0)
 	}

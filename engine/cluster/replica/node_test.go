@@ -564,11 +564,11 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 	keep(2*patience, 2)
 	join(3)
 	keep(patience-time.Second, 2, 3)
-	if s.n.role != leader || s.saw(EventMuffled) {
+	if s.n.role != leader || s.saw(EventCommitStalled) {
 		t.Fatal("it resigns as soon as the third node is there")
 	}
 	keep(2*time.Second, 2, 3)
-	if s.n.role == leader || !s.saw(EventMuffled) {
+	if s.n.role == leader || !s.saw(EventCommitStalled) {
 		t.Error("it leads on although nothing is committed")
 	}
 }
@@ -598,7 +598,7 @@ func TestNode_OnlyItsOwnFullDeviceExplainsAStalledLog(t *testing.T) {
 				Kind: KindHeartbeatAck, Epoch: 5, Sent: s.now, Instance: 3, Standing: Voter, Space: full, Devices: devices,
 			})
 		}
-		if resigned := s.saw(EventMuffled); resigned != (fullLog != stalledLog) {
+		if resigned := s.saw(EventCommitStalled); resigned != (fullLog != stalledLog) {
 			t.Errorf("with the device of log %d full, resigned is %t", fullLog, resigned)
 		}
 	}

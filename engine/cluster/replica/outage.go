@@ -95,7 +95,7 @@ func (w *outageWatch) observe(n *Node) (outageCause, bool) {
 		}
 		limit := stepDownQuorumTimeoutMultiple * n.cfg.QuorumTimeout
 		if overdue(&w.withoutCommitByLog[log], true, othersCanCommit, limit) && n.leadership.readOnly {
-			cause = outageCause{event: EventMuffled}
+			cause = outageCause{event: EventCommitStalled}
 		}
 	}
 	return cause, cause.event != 0

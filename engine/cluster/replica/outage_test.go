@@ -31,14 +31,14 @@ func cutOffThree(two, three *Message) { two.Granted, three.Kind = true, 0 }
 func TestOutage_TheLeaderResignsIfAndOnlyIfTheOthersCouldServe(t *testing.T) {
 	const late = 2 * DefaultLease
 	for name, c := range map[string]outageCase{
-		"neither follower has caught up": {stallCommits, func(_, _ *Message) {}, EventMuffled},
-		"one follower is only cut off":   {stallCommits, cutOffThree, EventMuffled},
+		"neither follower has caught up": {stallCommits, func(_, _ *Message) {}, EventCommitStalled},
+		"one follower is only cut off":   {stallCommits, cutOffThree, EventCommitStalled},
 		"one follower is down":           {stallCommits, func(_, three *Message) { three.Kind = 0 }, 0},
 		"one follower's disk hangs":      {stallCommits, func(_, three *Message) { three.Reason = NoVote }, 0},
 		"one follower is full":           {stallCommits, func(_, three *Message) { three.Space.Full = true }, 0},
 		"the leader is full too": {
 			func(s *nodeRig) { fillDisk(s); s.progress(11, 10) },
-			func(_, three *Message) { three.Space.Room = 1 }, EventMuffled,
+			func(_, three *Message) { three.Space.Room = 1 }, EventCommitStalled,
 		},
 		"renewals are late": {
 			func(*nodeRig) {}, func(two, three *Message) { two.Sent, three.Sent = two.Sent-late, three.Sent-late },
@@ -193,7 +193,7 @@ func TestOutage_OnlyCommitsOfAWritableLeaderRestartTheCount(t *testing.T) {
 			s.advanceTime(DefaultHeartbeat)
 		}
 		took := s.now - began
-		if s.saw(EventMuffled) != c.resigns || took < maxOutage || (c.resigns && took > maxOutage+2*time.Second) {
+		if s.saw(EventCommitStalled) != c.resigns || took < maxOutage || (c.resigns && took > maxOutage+2*time.Second) {
 			t.Errorf("%s: after %v it is %s", name, took, s.n.Role())
 		}
 	}

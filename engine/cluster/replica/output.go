@@ -256,13 +256,13 @@ const (
 	EventDataLost
 	// EventAllSuspect: this node was elected as a suspect because no voter could campaign. Flushed rounds may be lost.
 	EventAllSuspect
-	// EventGivesWay: this node steps down in favor of Peer because its files are damaged. It happens when the third
-	// node either needs a catch-up or is down.
-	EventGivesWay
+	// EventDamagedFiles: this node steps down in favor of Peer because its files are damaged. It happens when the
+	// third node either needs a catch-up or is down.
+	EventDamagedFiles
 	// EventOutpaced: this node steps down in favor of Peer because its disk is much slower than the others'.
 	EventOutpaced
-	// EventMuffled: this node steps down because nothing commits although its followers respond.
-	EventMuffled
+	// EventCommitStalled: this node steps down because nothing commits although its followers respond.
+	EventCommitStalled
 	// EventTransfer: this node steps down in favour of Peer on request.
 	EventTransfer
 	// EventUnfit: this node steps down in favor of Peer, or of any node, because it is unfit to lead.
@@ -292,12 +292,12 @@ var eventNames = [...]string{
 	EventHandsOver:       "disk nearly full; transferring leadership to a node with free space",
 	EventDataLost: "all other nodes have lost data and cannot regain voter status automatically; stop them and restore " +
 		"their old data directories, or see docs/operating/repair.md#replace-a-node",
-	EventAllSuspect: "no node with an intact journal tail could lead; continuing with the remaining data, and the newest acknowledged messages may be missing",
-	EventGivesWay:   "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
-	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",
-	EventMuffled:    "peers respond but nothing commits; stepping down (check the shards' connections, and the network for loss of large packets)",
-	EventTransfer:   "transferring leadership on request",
-	EventUnfit:      "this node is unfit to lead; transferring leadership",
+	EventAllSuspect:    "no node with an intact journal tail could lead; continuing with the remaining data, and the newest acknowledged messages may be missing",
+	EventDamagedFiles:  "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
+	EventOutpaced:      "disk is much slower than the peers' disks; transferring leadership",
+	EventCommitStalled: "peers respond but nothing commits; stepping down (check the shards' connections, and the network for loss of large packets)",
+	EventTransfer:      "transferring leadership on request",
+	EventUnfit:         "this node is unfit to lead; transferring leadership",
 
 	EventLeaseNotRenewed: "peers respond too late to renew the lease; stepping down (check the round trip to them)",
 }

@@ -164,7 +164,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	if soon && n.leadership.serving && n.now >= n.nextDamageHandoverAt && lacking {
 		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.grace()), 10*minHandoverInterval)
 		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
-		n.handOver(to, EventGivesWay, 0)
+		n.handOver(to, EventDamagedFiles, 0)
 	}
 	n.maybeHandOverAndEmitState()
 	return soon
@@ -201,7 +201,7 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.emitEvent(what, to.id, why)
 	n.stepDown(what == EventTransfer)
 	resign := Message{Nominated: what == EventTransfer}
-	if what == EventGivesWay {
+	if what == EventDamagedFiles {
 		resign.Reason = NoVote
 	}
 	n.releaseFollowers(to.id, resign)

@@ -141,7 +141,7 @@ func (s *Source) Len() int { return len(s.letters) }
 
 // IsActive reports whether moving a message to the dead-letter topic has begun and not finished.
 func (s *Source) IsActive() bool {
-	if s.Cursor.Burying() {
+	if s.Cursor.HasUncommittedDeadLetters() {
 		return true // until the DROP commits, recovery would search for the dead letter and write it again
 	}
 	for _, l := range s.letters {

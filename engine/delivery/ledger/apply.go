@@ -100,7 +100,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		case it.Kind == KindFilter:
 			n.Skipped++
 		case e.state == awaitingDeadLetter || e.state == droppingDeadLettered:
-			n.Buried++
+			n.DeadLettered++
 			n.Dropped++
 		default:
 			n.Dropped++

@@ -42,16 +42,16 @@ type Cursor struct {
 
 // Counts holds numbers of finished messages, by the way in which they were finished.
 type Counts struct {
-	Acked   uint64
-	Dropped uint64 // finished without an acknowledgement
-	Buried  uint64 // the dropped messages that were dead-lettered
-	Skipped uint64 // filtered out for this group (see Filter), aborted or compacted
+	Acked        uint64
+	Dropped      uint64 // finished without an acknowledgement
+	DeadLettered uint64 // the dropped messages that were dead-lettered
+	Skipped      uint64 // filtered out for this group (see Filter), aborted or compacted
 }
 
 func (n *Counts) add(m Counts) {
 	n.Acked += m.Acked
 	n.Dropped += m.Dropped
-	n.Buried += m.Buried
+	n.DeadLettered += m.DeadLettered
 	n.Skipped += m.Skipped
 }
 
@@ -600,8 +600,10 @@ func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	return true
 }
 
-// Burying reports whether any dead-lettered message has a DROP that is not committed yet.
-func (c *Cursor) Burying() bool { return c.openSet.countByState[droppingDeadLettered] > 0 }
+// HasUncommittedDeadLetters reports whether any dead-lettered message has a DROP that is not committed yet.
+func (c *Cursor) HasUncommittedDeadLetters() bool {
+	return c.openSet.countByState[droppingDeadLettered] > 0
+}
 
 // useGroupBackoff is a delay argument that stands for the backoff in the group's settings.
 const useGroupBackoff time.Duration = math.MinInt64

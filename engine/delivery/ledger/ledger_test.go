@@ -345,11 +345,11 @@ func TestLedger_ParkedMessageSurvivesRestartsUntilDropped(t *testing.T) {
 	b.c.Drop(1)
 	b.commit()
 	b.wantFloor(1)
-	if s, n := b.c.Stats(), (Counts{Dropped: 1, Buried: 1}); s.Counts != n || s.Run != n {
+	if s, n := b.c.Stats(), (Counts{Dropped: 1, DeadLettered: 1}); s.Counts != n || s.Run != n {
 		t.Fatalf("stats %+v, want one message with a dead letter", s)
 	}
 	b.restart()
-	if s, n := b.c.Stats(), (Counts{Dropped: 1, Buried: 1}); s.Counts != n || s.Run != (Counts{}) {
+	if s, n := b.c.Stats(), (Counts{Dropped: 1, DeadLettered: 1}); s.Counts != n || s.Run != (Counts{}) {
 		t.Fatalf("after the restart stats %+v", s)
 	}
 }

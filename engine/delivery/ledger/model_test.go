@@ -607,7 +607,8 @@ func (w *simulation) checkNumbers(s *cursorModel) {
 	}
 	s.floor = st.Floor
 	n := &o.count
-	if int(st.Acked) != n[sAcked] || int(st.Dropped) != n[sDropped]+n[sDeadLettered] || int(st.Buried) != n[sDeadLettered] {
+	if int(st.Acked) != n[sAcked] || int(st.Dropped) != n[sDropped]+n[sDeadLettered] ||
+		int(st.DeadLettered) != n[sDeadLettered] {
 		w.fatalf("%v: stats %+v, want %v", s.key, st, n)
 	}
 	if int(st.InFlight) != n[sLeased]+n[sAcking] {

@@ -95,7 +95,7 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 		dst = binary.BigEndian.AppendUint64(dst, uint64(next))
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Acked)
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Dropped)
-		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Buried)
+		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.DeadLettered)
 		openCountOffset := len(dst)
 		dst = binary.BigEndian.AppendUint32(dst, 0)
 		for p := c.openSet.head; p != c.openSet.tail && c.openSet.entryAt(p).seq < next; p++ {
@@ -234,7 +234,7 @@ func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte
 	n.Dropped = binary.BigEndian.Uint64(data[24:])
 	data = data[32:]
 	if version > 1 {
-		n.Buried = binary.BigEndian.Uint64(data)
+		n.DeadLettered = binary.BigEndian.Uint64(data)
 		data = data[8:]
 	}
 	open := binary.BigEndian.Uint32(data)
@@ -250,8 +250,8 @@ func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte
 		// In the newest version, later sections add to these counts, so checkCursorTotals verifies the sum instead.
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
 			n.Acked, n.Dropped, open, w.nextFresh-w.initialAckFloor-1)
-	case n.Buried > n.Dropped:
-		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)
+	case n.DeadLettered > n.Dropped:
+		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.DeadLettered, n.Dropped)
 	}
 	prev := w.initialAckFloor
 	for range open {

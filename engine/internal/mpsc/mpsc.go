@@ -65,8 +65,8 @@ func (q *Queue[T]) Offer(v T) (ok, asleep bool) {
 	return true, q.sleeping
 }
 
-// Rouse wakes the consumer if it sleeps, whether or not something is queued.
-func (q *Queue[T]) Rouse() {
+// Wake wakes the consumer if it sleeps, whether or not something is queued.
+func (q *Queue[T]) Wake() {
 	q.mu.Lock()
 	wake := q.sleeping
 	q.sleeping = false
