@@ -393,9 +393,6 @@ func (s *Store) FreeBytes() int64 {
 	return s.freeSpace.bytes + s.freeSpace.trashBytes
 }
 
-// Sweeping reports whether a sweep is under way.
-func (s *Store) Sweeping() bool { return s.sweep.phase != sweepIdle }
-
 // RequestSweep starts a new sweep as soon as possible, after any that is in progress. Neither is spread over time.
 func (s *Store) RequestSweep() { s.sweep.wanted = true }
 

@@ -167,18 +167,5 @@ func (c *Cluster) Crashed() error { return c.nodes.Crashed() }
 // CheckSums is Daemon.CheckSums for the node that leads. It is nil where none does, or leads no more when it is asked again.
 func (c *Cluster) CheckSums() error { return c.nodes.CheckSums() }
 
-// EndScenario is for the end of a test: the groups' numbers must add up (see Daemon.CheckSums) on the node that leads, if one
-// does. Then all are killed.
-func (c *Cluster) EndScenario(t Failer) {
-	t.Helper()
-	defer c.Close()
-	if t.Failed() {
-		return
-	}
-	if err := errors.Join(c.CheckSums(), c.Crashed()); err != nil {
-		t.Errorf("at the end of the test: %v", err)
-	}
-}
-
 // Close kills what runs.
 func (c *Cluster) Close() { c.nodes.Kill() }
