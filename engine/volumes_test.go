@@ -1,7 +1,6 @@
 package engine_test
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -16,7 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
-	"github.com/mortarmq/mortarmq/wal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -91,23 +89,6 @@ func TestVolumes_OldAndForeignDirectoriesAreRefused(t *testing.T) {
 		}
 	}
 	publishRound(t, o, 4)
-}
-
-// The dump command of release 0.4.0 reports every other kind of unknown file as damage.
-func TestVolumes_StampsAreOfAnUnknownFormat(t *testing.T) {
-	t.Parallel()
-	o := threeShards(t.TempDir())
-	enginetest.MustSucceed(t, opener(t, o)())
-	stamps := o.GlobDataFiles("volume-*", "journal/*/volume-*")
-	if len(stamps) != 6 {
-		t.Fatalf("stamps: %v", stamps)
-	}
-	for _, path := range stamps {
-		err := wal.Inspect(path, func(f wal.Finding) error { return f.(*wal.Damage).Err })
-		if !errors.Is(err, wal.ErrUnknownFormat) {
-			t.Error(err)
-		}
-	}
 }
 
 func TestVolumes_OneDeviceAtTwoDirectoriesIsRefusedAtTheFirstStart(t *testing.T) {

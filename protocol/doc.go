@@ -130,14 +130,13 @@
 // settings are validated as a whole and committed atomically.
 //
 // DECLARE with LOOKUP and flag bit 7 (DESCRIBE) appends settings_len u16 | settings to the result: the topic's or group's settings that
-// differ from the defaults. A broker that predates these two flags responds with CodeMalformedPayload and closes the connection.
+// differ from the defaults.
 //
 // # Incarnations and feature levels
 //
 // DECLARE with only flag bit 14 (INCARNATION) returns incarnation u64, which tells apart the topics that have held one id and is 0 for the
 // first. DECLARE with only flag bit 15 (FINALIZE), an empty topic and partition_count 0 finalizes the newest feature level and returns
-// feature_level u16. A broker that predates these flags responds with CodeMalformedPayload and closes the connection.
-// So does 0.5.0 to FINALIZE with DRY_RUN, which only checks, and returns feature_level u16 | target_level u16.
+// feature_level u16. FINALIZE with DRY_RUN only checks, and returns feature_level u16 | target_level u16.
 //
 // # Version 2
 //

@@ -42,8 +42,7 @@ func (f *keptFile) prefix() string {
 // holdsCommittedRecords reports whether the file is known to hold committed records of the current partition.
 func (f *keptFile) holdsCommittedRecords() bool { return !f.setAside && !f.maybeUncommitted }
 
-// name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
-// remove them with the topic.
+// name returns the file's name in its topic's directory, without the suffix.
 func (f *keptFile) name(serial uint64) string {
 	return fmt.Sprintf(f.prefix()+"%d-%020d-%d-%d", f.id.Partition, uint64(f.first), uint64(f.last), serial)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // leaseMarkerPrefix begins the name of an empty directory that records a leader lease, such as "lease-5000ms". It has
-// no content that could be damaged. Older releases ignore it, whereas their "dump --check" reports an empty file.
+// no content that could be damaged.
 const leaseMarkerPrefix = "lease-"
 
 func leaseMarkerName(lease time.Duration) string {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// scrubFile, in the journal's directory, holds a scrubPosition. Earlier releases ignore it.
+	// scrubFile, in the journal's directory, holds a scrubPosition.
 	scrubFile = "scrub.json"
 	// scrubSaveEvery bounds the work that is repeated after a crash.
 	scrubSaveEvery = time.Minute

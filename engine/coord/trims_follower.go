@@ -13,7 +13,7 @@ import (
 // remaining sequence of a partition. If the topic's id was reused, an extra entry comes before it: that entry's
 // Partition is protocol.AnyPartition, and its First is the topic's incarnation.
 //
-// A list may start with entries whose Topic is 0, which earlier releases ignore. Each four of these entries encode one
+// A list may start with entries whose Topic is 0. Each four of these entries encode one
 // removedRange, which a follower deletes only if it needs nothing in or before that range. A list may therefore be
 // split only at multiples of four.
 type Beginning struct {

@@ -54,8 +54,7 @@ func (s *Service) isStoppingOrHandingOver() bool {
 
 // graceOf returns how long a member's saved leases may wait for it after the next start, or 0 if it cannot resume them.
 //
-// A member that does not reconnect to a restarted broker within rejoinTimeout is removed, and can resume nothing. Go
-// clients up to release 0.5.0 reconnect that slowly, and nothing that they send tells them from later ones. Only a
+// A member that does not reconnect to a restarted broker within rejoinTimeout is removed, and can resume nothing. Only a
 // member that may be too busy to reconnect, or that stands for other workers, keeps its leases beyond that time.
 func (k leaseSaver) graceOf(g *groupDelivery, member uint64) time.Duration {
 	switch con := g.members[member]; {

@@ -3,7 +3,7 @@ package access
 // Identity stands for a session on another node of the cluster. It works like the token, so it may be accepted only
 // from an authenticated node.
 type Identity struct {
-	// Digest is that of a static token. For other logins it is zero, so older nodes do not know the client.
+	// Digest is that of a static token. For other logins it is zero.
 	Digest Digest
 	// Login is zero for a static token.
 	Login Credential `json:",omitzero"`

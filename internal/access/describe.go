@@ -21,7 +21,7 @@ func (s *Session) CheckNames(op, topic, group string) error {
 	case topic == "":
 		return s.checkGroupOfAnyTopic(op, group)
 	case s.Allowed(Need{Action: Read, Topic: protocol.DLQPrefix + group}):
-		// Up to 0.4.0, "dlq list GROUP --topic TOPIC" names both to learn whether the topic exists.
+		// "dlq list GROUP --topic TOPIC" names both to learn whether the topic exists.
 		return nil
 	}
 	return s.Check(op, Need{Action: DescribeGroup, Topic: topic, Group: group})

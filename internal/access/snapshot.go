@@ -56,7 +56,7 @@ func (rules *snapshot) add(p *principal) {
 	for _, rule := range p.OIDC {
 		trusted := rules.issuers[rule.Issuer] // the parser has checked that it is listed
 		admits := []any{rule, trusted.Audience}
-		if trusted.AudienceClaim != "" { // without it, the digest is the one that older nodes compute
+		if trusted.AudienceClaim != "" { // without it, the digest is the one that 0.9.0 computes
 			admits = append(admits, trusted.AudienceClaim)
 		}
 		entry := Entry{KindOIDC, digestOfJSON(admits...)}
@@ -84,7 +84,7 @@ func (c *Controller) canonicalDigest(rules *snapshot) Digest {
 	set := func(p Patterns) []string { return slices.Compact(slices.Sorted(slices.Values(p))) }
 	for name, p := range rules.byName {
 		groups := p.Groups
-		if p.ownGroupsOnly { // as older nodes read the same entry; DefaultGroupsDigest tells the two apart
+		if p.ownGroupsOnly { // as 0.9.0 reads the same entry; DefaultGroupsDigest tells the two apart
 			groups = everything
 		}
 		note("user", name, set(p.Publish), set(p.Consume), set(p.Admin), set(groups), p.Monitor,

@@ -63,7 +63,6 @@ type Manifest struct {
 	ClusterID string    `json:"cluster_id"`
 	Created   time.Time `json:"created"`
 	// ClockSteps are the forward steps of the source's time, by which its messages must not age after a restore either.
-	// Releases up to 0.5.0 ignore them.
 	ClockSteps []wallclock.RecordedStep `json:"clock_steps,omitempty"`
 	// Final reports that the source's writes were fenced, so it had acknowledged nothing that is missing here.
 	Final bool `json:"final"`

@@ -1,5 +1,5 @@
 // Package importwire defines how an importer copies a Kafka topic into MortarMQ with every offset kept. It uses Kafka's
-// own requests with the tagged field [Tag], so it needs their flexible versions. It requires feature level 5.
+// own requests with the tagged field [Tag], so it needs their flexible versions.
 //
 // # Support and state
 //
@@ -13,7 +13,7 @@
 // Send CreateTopics (version 5 or later) with a [Source] in the topic's Tag. The topic starts in the state [Copying].
 // Like every topic that Kafka clients create, it has max_key_bytes 65,535, and from feature level 7 key_hash murmur2.
 // Configs take effect at once, so leave out retention and compaction; ValidateOnly checks them. CreatePartitions and
-// DeleteTopics work as usual. Below feature level 5 the error is [ErrNotCopying].
+// DeleteTopics work as usual.
 //
 // # Appending
 //
@@ -35,17 +35,17 @@
 //
 // While a topic is Copying, all other writers get a retriable error.
 //
-// From feature level 6, a batch with LogAppendTime keeps the entry's time exactly, if all its records have that time.
+// A batch with LogAppendTime keeps the entry's time exactly, if all its records have that time.
 //
-// From that level on, the response to DescribeConfigs also has an empty [SparseTag], and a batch may have holes. Its
+// A batch may have holes, which the response to DescribeConfigs announces with an empty [SparseTag]. Such a batch's
 // offset deltas must ascend to its last offset delta, which is below 65,535. The entry's offset is that of delta 0.
-// Such a batch is refused if a record's headers exceed the limits of native producers.
+// It is refused if a record's headers exceed the limits of native producers.
 //
 // # Positions
 //
 // Send OffsetCommit (version 8 or later) with [ClientID] and no leader epochs. While a topic is Copying, the broker
 // gives every other client's commit an epoch, so OffsetFetch shows which positions are copies. With an empty Tag on the
-// request, a position that has an epoch stays as it is, without an error. Release 0.5.0 does neither.
+// request, a position that has an epoch stays as it is, without an error.
 //
 // Send DescribeConfigs with an empty [GroupsTag] on a topic's resource to learn its native groups and work queues. The
 // response's resource has their names in GroupsTag, each followed by a line feed.

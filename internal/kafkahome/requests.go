@@ -71,7 +71,7 @@ type Status struct {
 	Silent []string `json:"silent,omitempty"`
 	// PlainTopics has the first few that Kafka clients could use, if the request asks for them.
 	PlainTopics []string `json:"plain_topics,omitempty"`
-	// Adoption and Join are set if the request asks for them, except by 0.5.0.
+	// Adoption and Join are set if the request asks for them.
 	Adoption *TopicUsers `json:"adoption,omitempty"`
 	Join     *JoinCheck  `json:"join,omitempty"`
 }
@@ -131,7 +131,7 @@ type Access struct {
 type Rewind struct {
 	Group   string  `json:"group"`
 	Restore Restore `json:"restore"`
-	// Extension, in place of the other fields, puts the groups at the start of new partitions. 0.5.0 ignores it.
+	// Extension, in place of the other fields, puts the groups at the start of new partitions.
 	Extension *Extension `json:"extension,omitempty"`
 }
 

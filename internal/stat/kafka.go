@@ -112,7 +112,7 @@ func (t *KafkaTopic) Lag() (total, largest uint64) {
 	return total, largest
 }
 
-// Kind returns the group's type. Earlier releases report none, and have only classic groups.
+// Kind returns the group's type. The default is TypeClassic.
 func (g *KafkaGroup) Kind() string { return cmp.Or(g.Type, TypeClassic) }
 
 // CauseIn returns what holds the group's unread messages in one of its topics. The broker does not see what a Kafka

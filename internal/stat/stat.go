@@ -104,7 +104,7 @@ type Group struct {
 	HandoverTimeouts uint64 `json:"handover_timeouts"`
 	IdleMs           int64  `json:"idle_ms"`
 
-	// Type is one of TypeNative and its siblings. Earlier releases leave it empty.
+	// Type is one of TypeNative and its siblings.
 	Type  string `json:"type,omitempty"`
 	Stall *Stall `json:"stall,omitempty" doc:"Present while it is not moving or is late. Only the leader has it"`
 

@@ -8,7 +8,7 @@
 //
 // The owner is chosen when a data directory is first stamped. A start is a counter and a random number, so copies of a
 // data directory differ once either has been started. A name is replaced atomically and takes no data block. The
-// content is never read, and releases up to 0.4.0 ignore the file.
+// content is never read.
 //
 // Directories belong together if one start is in all their stamps. A shard directory with data and no stamp has the
 // zero start. Renew keeps that true wherever it is interrupted: it first adds the next start to every stamp, and only

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// stampPrefix sorts after all other entries of a shard's directory. Release 0.4.0 sets data aside in that order, so it
+// stampPrefix sorts after all other entries of a shard's directory. Moving them in that order therefore
 // never leaves data without its stamp.
 const stampPrefix = "volume-"
 
-// Note is the content of a stamp. The dump command of release 0.4.0 would report an empty file as damage.
+// Note is the content of a stamp. It is for an operator who finds the file.
 const Note = "The name of this file identifies a shard directory of MortarMQ. Do not rename or remove it.\n"
 
 // IsStamp reports whether a file name is that of a stamp.

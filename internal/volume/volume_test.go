@@ -56,7 +56,7 @@ const (
 
 var served = Policy{Served: func() bool { return true }}
 
-// fill does what recovery does, which is all that a start of release 0.4.0 does.
+// fill does what recovery does. It writes no stamps, like the releases up to 0.4.0.
 func (m memFS) fill() memFS {
 	for i := range shards {
 		journal := fmt.Sprint(Dir(root, i), "/journal/", i)

@@ -18,7 +18,7 @@ func liveHeapBytes() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// Version 0.7.0 took over 1,470 bytes per partition in each case. The test measures the heap, so it is not parallel.
+// The test measures the heap, so it is not parallel.
 func TestFetch_MemoryOfAWaitingConsumer(t *testing.T) {
 	const partitions = 3000
 	b := &testBroker{t: t, dir: t.TempDir()}

@@ -23,8 +23,7 @@ import (
 // the request exceeds a limit.
 
 // identityPrefix begins a forwarded request whose caller did not log in with a static token. It takes the place of the
-// token's digest, and is followed by the caller's access.Identity as length-prefixed JSON. A leader of an older version
-// takes the prefix for an unknown digest, and declines the request.
+// token's digest, and is followed by the caller's access.Identity as length-prefixed JSON.
 const identityPrefix = "mortarmq kafka identity, form 1\n"
 
 // forwardMode says how a follower treats a request.

@@ -21,8 +21,7 @@ const (
 	// joinAnnouncementPrefix begins the forwarded request with which a leader announces that its replica group is
 	// joining a Kafka cluster. A memberListVersion in JSON follows.
 	joinAnnouncementPrefix = "mortarmq kafka join\n"
-	// listenerCheckRequest is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0
-	// declines it.
+	// listenerCheckRequest is a forwarded request that only tests whether a node has a Kafka listener.
 	listenerCheckRequest  = "mortarmq kafka probe\n"
 	joinNeedsAllNodesText = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinTimeout is how long a leader waits for the other nodes to confirm a probe or an announcement. It is below the

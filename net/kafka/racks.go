@@ -20,7 +20,7 @@ import (
 // the leader (followerfetch.go).
 
 const (
-	// rackReportPrefix begins a forwarded request that is a rackReport in JSON. Releases up to 0.4.0 decline it.
+	// rackReportPrefix begins a forwarded request that is a rackReport in JSON.
 	rackReportPrefix = "mortarmq rack\n"
 	// A node looks for changes every rackPollInterval, and repeats an unchanged report every rackReportInterval.
 	rackPollInterval   = 100 * time.Millisecond

@@ -123,7 +123,7 @@ func TestRole_ANodeWithoutDataNeverUsesAnotherGroupsBrokerIDs(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 responds like this, without asking its leader.
+// The node responds without asking its leader.
 func TestRole_WithoutAHomeANodeWithoutDataStillNamesItsLeader(t *testing.T) {
 	leader := startBroker(t, Options{Nodes: threeNodes})
 	n := startClosedNode(t, leader, "", t.TempDir())

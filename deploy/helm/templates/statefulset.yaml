@@ -53,7 +53,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # Not in the configuration file, where 0.8.0 would refuse it.
             - name: MORTAR_STOP_DELAY_MS
               value: {{ mul $v.upgrade.stopDelaySeconds 1000 | quote }}
             # For the hook below, and for mortarmq under kubectl exec.

@@ -79,8 +79,7 @@ type FetchEnd struct {
 // Positions says where the requester's copy of each stream ends.
 type Catchup struct {
 	Transfer
-	// Repair says that the requester accepts fragments of corrupt records; see FragmentStream. Releases up to 0.4.0
-	// neither set nor read it.
+	// Repair says that the requester accepts fragments of corrupt records; see FragmentStream.
 	Repair bool
 	// More says that another CATCHUP of the same transfer names further streams.
 	More      bool

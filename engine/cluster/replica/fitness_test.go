@@ -172,7 +172,7 @@ func TestFitness_TransferToAnUnfitNodeIsRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-// A leader of an older release ignores Message.Unfit.
+// A leader may nominate a node before it hears that the node is unfit.
 func TestFitness_UnfitNomineeDeclines(t *testing.T) {
 	s := newNodeRig(t, formed(1))
 	s.follow(2)

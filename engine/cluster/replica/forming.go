@@ -46,7 +46,7 @@ func (n *Node) formationMessage(k Kind, to Instance) Message {
 	}
 	if m.Stage == Empty {
 		// Confirmed tells whether this node requires a number of logs. A node without a requirement sends Logs = 1,
-		// because older versions ignore Confirmed and expect that value.
+		// as release 0.9.0 does.
 		m.Logs, m.Confirmed = 1, n.cfg.LogsRequired
 		if n.cfg.LogsRequired {
 			m.Logs = uint16(n.cfg.Logs)

@@ -8,8 +8,7 @@ import (
 // AdvisoryLeases records which messages of a cursor may still be running after a planned stop or change of leader.
 // Unlike a saved lease, an advisory one does not keep its message from being delivered again, which ends it.
 //
-// It is a LeaseTable row with a deadline but no remaining time. Release 0.7.0 restores such a row as a lease that
-// expires at once and uses no attempt.
+// It is a LeaseTable row with a deadline but no remaining time.
 type AdvisoryLeases struct {
 	cursor *Cursor
 	now    time.Duration

@@ -39,8 +39,8 @@
 // receipt before the parcels, or a trim before its plan. So can recovery from a lost journal. Package coord detects
 // these cases and keeps the segments.
 //
-// Plans and receipts are ledger rows, which earlier releases keep without reading them. A trim that such a release has
-// committed has no plan, and counts as unconditional.
+// Plans and receipts are ledger rows. A trim that an earlier release has committed may have no plan, and then counts as
+// unconditional.
 package trim
 
 import "github.com/mortarmq/mortarmq/wal"

@@ -67,10 +67,10 @@ func TestSoakChart_UpgradesUnderLoad(t *testing.T) {
 	secrets := r.secrets()
 	l := startLoaded(r)
 
-	// 0.8.0 has no stop_delay_ms, so franz-go may dial a pod that is gone before its Service has noticed.
-	l.upgradeQuickly("image="+currentImage, goTopic)
 	// As with the chart's default, a node leads again only after franz-go has dropped its connections of 30 s ago.
-	l.upgradeQuickly("config.log_format=json,upgrade.minReadySeconds=22", goTopic, kafkaTopic)
+	const slowly = ",upgrade.minReadySeconds=22"
+	l.upgradeQuickly("image="+currentImage+slowly, goTopic, kafkaTopic)
+	l.upgradeQuickly("config.log_format=json"+slowly, goTopic, kafkaTopic)
 	if got := r.kubectl("logs", "mortarmq-0"); !strings.Contains(got, `"event":"broker.ready"`) {
 		t.Errorf("the setting has not changed: %s", got)
 	}

@@ -84,7 +84,7 @@ const (
 	// MaxReplFlags is the largest value of replication_flags.
 	MaxReplFlags = 3
 	// ContinuesPublish, in replication_flags, says that the record holds the next messages of the same publish as the
-	// record before it. Releases up to 0.8.0 keep the bit and ignore it.
+	// record before it.
 	ContinuesPublish uint8 = 1 << 0
 )
 

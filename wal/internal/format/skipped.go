@@ -6,7 +6,7 @@ const skippedLogNameFormat = "log-skipped-%d-%d"
 
 // SkippedName returns the name of an empty marker file in a journal's directory. The marker says that the ledger or
 // metadata log lacks records up to position because a journal was lost, and that the log continues after the snapshot
-// that covers them. Earlier releases ignore the file when they start.
+// that covers them.
 func SkippedName(kind StreamKind, position uint64) string {
 	return fmt.Sprintf(skippedLogNameFormat, kind, position)
 }

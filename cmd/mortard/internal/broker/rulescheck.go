@@ -55,7 +55,7 @@ func (r rulesDigest) serve(next callServer) callServer {
 	}
 }
 
-// check compares the other nodes' rules with this one's. A node of an older version is compared as far as it responds.
+// check compares the other nodes' rules with this one's. A node of 0.9.0 declines groupsRequest.
 func (r rulesDigest) check(t *peer.Transport, log *slog.Logger) *peerCheck {
 	return &peerCheck{
 		interval: peerCheckRetry, grace: rulesGrace,

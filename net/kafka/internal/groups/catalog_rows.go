@@ -26,8 +26,7 @@ import (
 // partition u32 | epoch i32.
 //
 // For a classic member, the assignor field holds lines of text: classicMarker, the session timeout in milliseconds, and
-// one line for each protocol. Version 0.4.0 reads that as an unknown assignor, and keeps the member's partitions until
-// its session times out.
+// one line for each protocol.
 const (
 	catalogVersion = 1
 	classicMarker  = "classic"

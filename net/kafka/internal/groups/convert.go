@@ -94,7 +94,7 @@ func (k *catalog) resolveGroupType(group string, topics reconcile.TopicSource) {
 		k.removeAllMembers(g)
 	default:
 		members, f := convertClassicMembers(classic, topics)
-		if f.code != 0 { // only version 0.4.0 adds members beside such a group, and they hold no partitions
+		if f.code != 0 { // only data of release 0.4.0 has members beside such a group, and they hold no partitions
 			k.removeAllMembers(g)
 			return
 		}

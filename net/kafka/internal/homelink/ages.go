@@ -15,8 +15,7 @@ import (
 // maxAgePositions is the most positions that a Report may ask about.
 const maxAgePositions = 256
 
-// FindAges returns the age of the next message at each position in a replica group. An empty name means this one. A
-// replica group that runs a release before 0.8.0 returns no results.
+// FindAges returns the age of the next message at each position in a replica group. An empty name means this one.
 func (l *Link) FindAges(ctx context.Context, replicaGroup string, at []stat.LogPosition) ([]stat.MessageAge, error) {
 	v := l.opts.View()
 	if replicaGroup == "" {
