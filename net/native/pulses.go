@@ -10,7 +10,7 @@ import (
 func (s *Server) Loops() (loops []loopwatch.Loop) {
 	s.eachLoop(func(l *loop) {
 		loops = append(loops, loopwatch.Loop{
-			Name: fmt.Sprintf("event loop %d", len(loops)), Pulse: &l.pulse, Wake: l.postTick, Frame: "client.(*loop)",
+			Name: fmt.Sprintf("event loop %d", len(loops)), Pulse: &l.pulse, Wake: l.postTick, Frame: "native.(*loop)",
 		})
 	})
 	return loops
