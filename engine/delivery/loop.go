@@ -168,7 +168,7 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.delayedScanner.Store = d.diskReads
 	d.tableWriter = tableWriter{
-		ledger: d.ledger, state: &s.state, topics: cfg.Topics, journals: cfg.Journals,
+		ledger: d.ledger, state: &s.state, journals: cfg.Journals,
 		unflushedJournals: &d.unflushedJournals, runOnLoop: d.Do, refusalCallback: d.tableWriter.onRefusal,
 	}
 	d.deadLetterWriter = newDeadLetterWriter(d)

@@ -29,7 +29,6 @@ func (d *Loop) ProposeTableWrite(w *port.Write) error {
 type tableWriter struct {
 	ledger            *ledgerLog
 	state             *State
-	topics            *port.RegistryHolder
 	journals          port.Log
 	unflushedJournals *unflushedJournals
 	runOnLoop         func(func()) bool                // Loop.Do
