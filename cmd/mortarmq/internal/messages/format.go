@@ -23,13 +23,6 @@ type received struct {
 	Attempt uint16
 }
 
-// stored converts a group's message.
-func stored(m *client.Message) client.StoredMessage {
-	return client.StoredMessage{Partition: m.Partition, Sequence: m.Sequence, Key: m.Key, Value: m.Value,
-		Properties: m.Properties(), StoredAt: m.StoredAt(), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
-		Redriven: m.Redriven}
-}
-
 // formatter appends the printed form of a message to dst.
 type formatter func(dst []byte, m *received) []byte
 
