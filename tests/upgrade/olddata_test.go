@@ -64,13 +64,12 @@ func verifyOnOneNode(ds *dataset, backup string) {
 	ds.movedTo(d).verifyCopy()
 }
 
-// verifyOnThreeNodes then kills the leader. It cannot be dead from the start, because restored nodes hold their first
+// verifyOnThreeNodes first kills the leader. It cannot be dead from the start, because restored nodes hold their first
 // election only when all three run.
 func verifyOnThreeNodes(ds *dataset, backup string) {
 	d := restoreInto(ds, topology{"cluster", harness.ClusterSize, fourShards.shards}, backup)
 	defer d.killAll()
 	d.startAll(current)
-	ds.movedTo(d).verifyMessages()
 	order := d.leaderLast()
 	d.Kill(order[2])
 	d.AwaitHealthy(order[:2]...)

@@ -27,6 +27,8 @@ var (
 
 // findShownNames returns the client packages, for which the manual refers to `go doc`, and the other names that user
 // docs mention. It adds the types that their declarations use, and the constants of those types.
+//
+// Test support is left out. Only the tests of examples use it; see TestGoAPI_CompilesTheReleasesExamples.
 func findShownNames(source fs.FS, facts map[string][]string) (shownNames, error) {
 	mentioned, err := findMentions(source)
 	if err != nil {
@@ -40,7 +42,7 @@ func findShownNames(source fs.FS, facts map[string][]string) (shownNames, error)
 		}
 	}
 	for name := range facts {
-		if mentioned[path.Base(name)] {
+		if mentioned[path.Base(name)] && !strings.HasPrefix(name, "./tests/") {
 			shown.add(name, facts)
 		}
 	}
@@ -126,7 +128,7 @@ func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 	shown, err := findShownNames(fstest.MapFS{
 		"README.md":              {Data: []byte("Call client.Dial, and compare with `protocol.InReadme`.")},
 		"docs/internals/time.md": {Data: []byte("wal.Store")},
-		"examples/main.go":       {Data: []byte("harness.Start()")},
+		"examples/main.go":       {Data: []byte("harness.Start(protocol.InExample)")},
 		"client/dial.go":         {Data: []byte("// See [protocol.Linked].\nvar _ protocol.Frame")},
 	}, map[string][]string{
 		"./client.Dial":         {"func() (" + module + "/protocol.Error)"},
@@ -136,6 +138,7 @@ func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 		"./protocol.Code":       {"underlying uint16"},
 		"./protocol.CodeFull":   {"const " + module + "/protocol.Code = 1"},
 		"./protocol.InReadme":   {"var int"},
+		"./protocol.InExample":  {"var int"},
 		"./protocol.Linked":     {"var int"},
 		"./protocol.Frame":      {"struct"},
 		"./tests/harness.Start": {"func()"},
@@ -148,7 +151,8 @@ func TestGoAPI_OnlyShownNamesAreGuarded(t *testing.T) {
 		"- ./protocol.CodeFull: value changed":        true,
 		"- ./protocol.InReadme: removed":              true,
 		"- ./protocol.Linked: removed":                true,
-		"- ./tests/harness.Start: removed":            true,
+		"- ./protocol.InExample: removed":             true,
+		"- ./tests/harness.Start: removed":            false,
 		"- package " + module + "/protocol: removed":  true,
 		"a line that a newer apidiff may come to use": true,
 		"- ./net/native.Dial: removed":                false,
