@@ -25,7 +25,8 @@ func writeHeldIDs(d *deployment, prefix string) state {
 		s.ids = append(s.ids, fmt.Sprint("job-", n))
 	}
 	s.publish(d)
-	if s.messages = strings.Fields(s.run(d, readHeld)); len(s.messages) != len(s.ids) {
+	s.messages = strings.Fields(s.run(d, readHeld))
+	if len(s.messages) != len(s.ids) {
 		d.t.Fatalf("%s-once has the messages %q, want %q", prefix, s.messages, s.ids)
 	}
 	return s
