@@ -71,7 +71,8 @@ func TestLevelBarrier_AFullJournalLeavesReadsWorking(t *testing.T) {
 func TestLevelBarrier_AFailedJournalEndsTheWait(t *testing.T) {
 	b, ready := recoverOldData(t)
 	b.c.LogFailed("bad sector")
-	if b.c.runTurn(); !*ready || b.c.PublishRefusal() == nil {
+	b.c.runTurn()
+	if !*ready || b.c.PublishRefusal() == nil {
 		t.Errorf("ready %t, and publishes get %v", *ready, b.c.PublishRefusal())
 	}
 }

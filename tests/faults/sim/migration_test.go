@@ -182,7 +182,8 @@ func (m *migration) checkWhole() {
 		next = max(next, msg.Sequence+1)
 	}
 	g.join(m.r)
-	if w.run(w.now+30*time.Second, func() bool { return next > oldMessages }); next <= oldMessages {
+	w.run(w.now+30*time.Second, func() bool { return next > oldMessages })
+	if next <= oldMessages {
 		w.fail("the group did not get message %d", next)
 	}
 	g.stop()
