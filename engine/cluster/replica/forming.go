@@ -41,7 +41,7 @@ type formationReport struct {
 // Instance, or 0 if that is unknown.
 func (n *Node) formationMessage(k Kind, to Instance) Message {
 	m := Message{
-		Kind: k, Stage: n.formationStage(), Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs,
+		Kind: k, Stage: n.persistentState.stage(), Cluster: n.persistentState.Cluster, Logs: n.persistentState.Logs,
 		Instance: n.instance, Session: uint64(to),
 	}
 	if m.Stage == Empty {
@@ -67,7 +67,7 @@ func (n *Node) formationTick() {
 	n.formation.nextStageQueryAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
-		if s := &n.formation.peerReports[i]; n.isFounder() && n.formationStage() == Forming &&
+		if s := &n.formation.peerReports[i]; n.isFounder() && n.persistentState.stage() == Forming &&
 			!n.stagePersistPending() && s.received && !s.clusterIDPersisted {
 			n.send(n.peers[i].id, n.formationMessage(KindForm, s.instance))
 		}
@@ -100,7 +100,7 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 			n.onFormClusterRequest(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.persistentState.Cluster && n.formationStage() == Forming && !n.stagePersistPending() &&
+		if m.Cluster == n.persistentState.Cluster && n.persistentState.stage() == Forming && !n.stagePersistPending() &&
 			m.Instance == report.instance {
 			report.clusterIDPersisted = true
 			n.advanceFormation()
@@ -122,7 +122,7 @@ func (n *Node) formationReportOf(id NodeID) *formationReport {
 func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	switch {
 	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePersistPending():
-	case n.formationStage() == Empty && m.Stage == Forming:
+	case n.persistentState.stage() == Empty && m.Stage == Forming:
 		n.persistFormationStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.formation.pendingAckNode, n.formation.pendingAckInstance = from, m.Instance
 	case n.persistentState.Cluster != m.Cluster:
@@ -142,7 +142,7 @@ func (n *Node) persistFormationStage(s Persistent) {
 
 // advanceFormation takes the next step of the formation that the peers' reports allow.
 func (n *Node) advanceFormation() {
-	if n.formationStage() == Formed || n.stagePersistPending() {
+	if n.persistentState.stage() == Formed || n.stagePersistPending() {
 		return
 	}
 	if n.maybeJoinFormedCluster() || !n.isFounder() {
@@ -165,7 +165,7 @@ func (n *Node) advanceFormation() {
 		}
 	}
 	switch {
-	case n.formationStage() == Empty:
+	case n.persistentState.stage() == Empty:
 		if cluster == (ClusterID{}) {
 			if logs = n.agreedLogCount(); logs == 0 {
 				return
@@ -210,7 +210,7 @@ func (n *Node) maybeJoinFormedCluster() bool {
 			continue
 		}
 		switch {
-		case n.formationStage() == Empty:
+		case n.persistentState.stage() == Empty:
 			// Every node had persisted the id before the cluster was formed, so this one has lost its disk, and with it
 			// any promises and rounds.
 			n.persistFormationStage(Persistent{
@@ -238,7 +238,7 @@ func (n *Node) onStagePersisted() {
 		n.formation.pendingAckNode = 0
 		n.send(to, n.formationMessage(KindFormAck, n.formation.pendingAckInstance))
 	}
-	if n.formationStage() != Formed {
+	if n.persistentState.stage() != Formed {
 		n.formation.nextStageQueryAt = n.now // take the next step at once
 		return
 	}

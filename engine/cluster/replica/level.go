@@ -86,7 +86,7 @@ func (n *Node) admitByFeatureLevel(p *peerState, m *Message) bool {
 	}
 	// Adopt the sender's level only if the sender is in this node's cluster. Only formation messages can come from
 	// another cluster, so only their cluster id is compared.
-	if n.formationStage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.persistentState.Cluster) {
+	if n.persistentState.stage() != Empty && (m.Kind > KindFormAck || m.Cluster == n.persistentState.Cluster) {
 		n.persistLevel(max(heard.Persisted, n.cfg.MinLevel))
 	}
 	return true

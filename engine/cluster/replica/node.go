@@ -178,7 +178,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	}
 	n.formation.peerReports = make([]formationReport, len(n.peers))
 	n.standing = Learner
-	if n.formationStage() == Formed {
+	if n.persistentState.stage() == Formed {
 		n.standing = standingOf(state)
 	}
 	// Renewals are not persisted, so assume that this node granted one just before it stopped.
@@ -187,7 +187,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	n.nextPreVoteAt = n.grantedLeaseEnd + cfg.electionDelay(0)
 	n.formation.nextStageQueryAt = now
 	n.resetPromotion()
-	if n.formationStage() == Formed {
+	if n.persistentState.stage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
 		if len(n.peers) == 0 {
 			n.persistLevel(cfg.MinLevel)
@@ -239,19 +239,9 @@ func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
 // logCount returns the number of logs, or 0 while no cluster is known.
 func (n *Node) logCount() int { return int(n.persistentState.Logs) }
 
-func (n *Node) formationStage() Stage {
-	switch {
-	case n.persistentState.Cluster == ClusterID{}:
-		return Empty
-	case n.persistentState.Forming:
-		return Forming
-	}
-	return Formed
-}
-
 // isDurablyFormed reports whether this node belongs to a formed cluster, durably.
 func (n *Node) isDurablyFormed() bool {
-	return n.formationStage() == Formed && n.formation.stagePersistToken == 0
+	return n.persistentState.stage() == Formed && n.formation.stagePersistToken == 0
 }
 
 func (n *Node) peer(id NodeID) *peerState {

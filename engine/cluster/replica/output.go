@@ -34,6 +34,16 @@ type Persistent struct {
 	Level uint16
 }
 
+func (p *Persistent) stage() Stage {
+	switch {
+	case p.Cluster == ClusterID{}:
+		return Empty
+	case p.Forming:
+		return Forming
+	}
+	return Formed
+}
+
 // SendMessage asks to send a message to another node. It may be dropped.
 type SendMessage struct {
 	To      NodeID
