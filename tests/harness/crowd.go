@@ -102,7 +102,6 @@ func (m *CrowdMember) ID() uint64 { return m.sub.MemberID }
 // Received is the number of messages that the member has got.
 func (m *CrowdMember) Received() uint64 { return m.received.Load() }
 
-
 // Err returns why the connection ended; nil while it works, and after Close.
 func (c *Crowd) Err() error {
 	c.mu.Lock()

@@ -45,8 +45,6 @@ type ReplicaGroup struct {
 // Groups are replica groups whose routes the caller sets, in place of a controller.
 type Groups []*ReplicaGroup
 
-
-
 // ReplicaGroup returns a view of running nodes through which to set routes. For token, see GroupsOptions.
 func (ns Nodes) ReplicaGroup(ctx context.Context, name, token string) (*ReplicaGroup, error) {
 	g := &ReplicaGroup{Name: name, Addrs: strings.Split(ns.Addrs(), ","), token: token}

@@ -28,7 +28,6 @@ const clockTick = time.Second / 100
 // Usage reads the process's CPU time and memory from /proc.
 func (d *Daemon) Usage() (Usage, error) { return ReadUsage(d.PID()) }
 
-
 // ReadUsage reads CPU time and memory of a process from /proc (proc(5): stat fields 14 and 15, VmRSS and VmHWM of
 // status).
 func ReadUsage(pid int) (Usage, error) {
