@@ -45,7 +45,7 @@ var plantings = []struct {
 	{"storage", "SoakData/NEWEST/standalone|Rolling.*UnderLoad/NEWEST/cluster|Finalize_Enables/NEWEST/standalone", []plant{
 		{"engine/shard/producer", "ProducerID: s.ProducerID,", "ProducerID: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
-		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got .*code:0`},
+		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got \{stdout:created`},
 	}},
 	// The working tree agrees with itself on these, so only a comparison with the release finds them.
 	{"formats", "SoakData/NEWEST/standalone|TestAuthFile/NEWEST", []plant{
@@ -56,7 +56,7 @@ var plantings = []struct {
 	{"wire", "TestVersion1|TestUnsupportedBrokers", []plant{
 		{"net/native", "version == protocol.WireVersion ||", "false ||", `connect to .*UNSUPPORTED_VERSION`},
 		{"client/internal/link", "if !info.Features.Has(needed) {", "if false && !info.Features.Has(needed) {",
-			`the Go client: got <nil>`},
+			`the command line: got \{stdout:created`},
 	}},
 }
 
