@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/txn/txnrange"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // KafkaTransactions runs f with the coordinator of Kafka transactions; see coord.Coordinator.KafkaTransactions.
@@ -36,6 +36,6 @@ func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats
 // FenceKafkaTransactions edits the shard states that were read from a backup, so that the restored broker has no open
 // Kafka transaction and rejects all earlier transactional producers. Use it unless the backup is final, because
 // otherwise the original broker may have accepted more writes after the backup.
-func FenceKafkaTransactions(states []wal.ImageState) error {
+func FenceKafkaTransactions(states []image.State) error {
 	return txnrange.FenceRestoredBackup(states)
 }

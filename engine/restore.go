@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // RestoreReceipt is the file in which a restore records what it has written. A cluster node removes it when it first
@@ -40,9 +41,9 @@ type RestoredIdentity struct {
 	Epoch wal.Epoch
 }
 
-// Shard returns the wal.Image through which a restore writes the files of the i-th shard.
-func (d RestoreDir) Shard(i int) wal.Image {
-	return wal.Image{Dir: volume.Dir(string(d), i), Journal: i}
+// Shard returns the image.Shard through which a restore writes the files of the i-th shard.
+func (d RestoreDir) Shard(i int) image.Shard {
+	return image.Shard{Dir: volume.Dir(string(d), i), Journal: i}
 }
 
 // Begin durably marks the directory as incomplete, so that no broker opens it before Finish.
@@ -82,7 +83,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	// has then lost rounds that it had flushed, and as a voter it could elect a leader that lacks them. A cluster of
 	// three suspects elects a leader once all three are running.
 	state := wal.ReplicaState{Cluster: id.Cluster, Node: uint16(id.Node), Logs: uint16(id.Shards), Promised: id.Epoch, Level: id.Level, Suspect: true}
-	if err := wal.WriteReplicaState(dir, state); err != nil {
+	if err := image.WriteReplicaState(dir, state); err != nil {
 		return err
 	}
 	if err := dirsync.Sync(dir); err != nil {
@@ -97,7 +98,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 // MarkRestoredProducers edits the shard states that were read from a backup, so that idempotent Kafka producers can
 // continue although their latest batches are lost. Use it unless the backup is final, because otherwise the original
 // broker may have accepted more writes after the backup.
-func MarkRestoredProducers(states []wal.ImageState) error {
+func MarkRestoredProducers(states []image.State) error {
 	for i := range states {
 		marked, err := producer.AddRestoreMarks(states[i].Producers)
 		if err != nil {

@@ -3,7 +3,7 @@ package engine
 import (
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/split"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // ShardCount is the number of shards in a data directory. Its methods serve programs that write or check such a
@@ -19,7 +19,7 @@ func (n ShardCount) ShardOf(topic, partition uint16) int {
 }
 
 // Split divides the shard states that were read from a backup among n shards. n must be a multiple of their number.
-func (n ShardCount) Split(states []wal.ImageState) ([]wal.ImageState, error) {
+func (n ShardCount) Split(states []image.State) ([]image.State, error) {
 	return split.States(states, int(n))
 }
 
@@ -32,6 +32,6 @@ func (n ShardCount) PartitionsAfterSplit(topic string, partition uint16, oldCoun
 // CheckShard returns an error if a shard's state has something that belongs on another shard. state.Metadata is the
 // broker's, and any snapshot may be left out. If current is set, the snapshots are as new as the partitions, and the
 // compacted and delayed messages that they list must exist.
-func (n ShardCount) CheckShard(shard int, state *wal.ImageState, current bool) error {
+func (n ShardCount) CheckShard(shard int, state *image.State, current bool) error {
 	return split.Shard{Index: shard, Count: int(n)}.Check(state, current)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // LayoutFile is the file that BeginSwitch overwrites. Replacing or removing it ends the switch.
@@ -40,8 +41,8 @@ func (d RestoreDir) Identity() (cluster replica.ClusterID, shards int, err error
 		return cluster, 0, err
 	}
 	path = filepath.Join(string(d), wal.ReplicaStateName)
-	err = wal.Inspect(path, func(f wal.Finding) error {
-		if slot, ok := f.(*wal.ReplicaFound); ok && slot.State.Logs > 0 {
+	err = inspect.File(path, func(f inspect.Finding) error {
+		if slot, ok := f.(*inspect.ReplicaFound); ok && slot.State.Logs > 0 {
 			cluster, shards = slot.State.Cluster, int(slot.State.Logs)
 		}
 		return nil

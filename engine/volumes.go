@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // shardDirChecker verifies at startup that the shard directories belong together, and renews the stamp files that
@@ -99,9 +100,9 @@ func (v shardDirChecker) randomSource() func() uint64 {
 func (v shardDirChecker) firstShardHasRecords() bool {
 	errFound := errors.New("found")
 	for _, path := range v.opts.globDataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
-		err := wal.Inspect(path, func(f wal.Finding) error {
+		err := inspect.File(path, func(f inspect.Finding) error {
 			switch f.(type) {
-			case *wal.RecordFound, *wal.SnapshotFound:
+			case *inspect.RecordFound, *inspect.SnapshotFound:
 				return errFound
 			}
 			return nil

@@ -8,7 +8,8 @@
 //	internal/format   ids, errors, file names and codecs; no I/O
 //	internal/diskio   the Disk interface, blocking I/O, two-slot files
 //	internal/journal  the write-ahead log and its rounds
-//	internal/inspect  offline inspection of any file
+//
+// Package inspect reads any file offline, and package image writes the files of a restore.
 //
 // # The journal
 //

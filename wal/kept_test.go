@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
@@ -229,8 +230,8 @@ func TestOpen_SavesTheRoundsAfterACorruptOne(t *testing.T) {
 			continue
 		}
 		file := filepath.Join(t.TempDir(), filepath.Base(path))
-		err := errors.Join(os.WriteFile(file, left.ReadFile(path), 0o600), Inspect(file, func(found Finding) error {
-			if r, ok := found.(*RecordFound); ok && r.Stream == p0 {
+		err := errors.Join(os.WriteFile(file, left.ReadFile(path), 0o600), inspect.File(file, func(found inspect.Finding) error {
+			if r, ok := found.(*inspect.RecordFound); ok && r.Stream == p0 {
 				saved = append(saved, r.Record.Sequence)
 			}
 			return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -306,8 +307,8 @@ func FuzzInspectKeyIndex(f *testing.F) {
 	good := make([]byte, run.End())
 	run.Put(good, &table)
 	inspect := func(b []byte) (damage error) {
-		err := InspectBytes(format.SequenceName(1)+format.KeyIndexSuffix, b, func(f Finding) error {
-			if d, ok := f.(*Damage); ok {
+		err := inspect.Bytes(format.SequenceName(1)+format.KeyIndexSuffix, b, func(f inspect.Finding) error {
+			if d, ok := f.(*inspect.Damage); ok {
 				damage = d.Err
 			}
 			return nil

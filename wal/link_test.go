@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
@@ -116,8 +117,8 @@ func TestRuns_AreWrittenOnceAndLeaveNothingBehind(t *testing.T) {
 	}
 	n.close()
 	for _, p := range n.d.Paths() {
-		err := InspectBytes(p, n.d.ReadFile(p), func(f Finding) error {
-			if d, ok := f.(*Damage); ok {
+		err := inspect.Bytes(p, n.d.ReadFile(p), func(f inspect.Finding) error {
+			if d, ok := f.(*inspect.Damage); ok {
 				return d.Err
 			}
 			return nil
@@ -453,13 +454,13 @@ func TestInspect_ChecksRunsAgainstTheirFiles(t *testing.T) {
 			}
 		}
 		for _, p := range n.journalPaths("*") {
-			err := Inspect(filepath.Join(dir, path.Base(p)), func(f Finding) error {
+			err := inspect.File(filepath.Join(dir, path.Base(p)), func(f inspect.Finding) error {
 				switch f := f.(type) {
-				case *RoundFound:
+				case *inspect.RoundFound:
 					runs += len(f.Runs)
-				case *RecordFound:
+				case *inspect.RecordFound:
 					records++
-				case *Damage:
+				case *inspect.Damage:
 					damage++
 				}
 				return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
@@ -279,7 +280,7 @@ func TestInspect_TheRecordOfASkippedLogIsNotDamage(t *testing.T) {
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Inspect(path, func(f Finding) error { return fmt.Errorf("found %+v", f) }); err != nil {
+	if err := inspect.File(path, func(f inspect.Finding) error { return fmt.Errorf("found %+v", f) }); err != nil {
 		t.Error(err)
 	}
 }

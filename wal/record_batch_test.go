@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -81,8 +82,8 @@ func TestBatch_AReadFromInsideBeginsWithTheWholeBatch(t *testing.T) {
 				c.Release()
 			}
 			path := segmentPath(p0, 1)
-			err := InspectBytes(path, s.d.ReadFile(path), func(f Finding) error {
-				if d, ok := f.(*Damage); ok {
+			err := inspect.Bytes(path, s.d.ReadFile(path), func(f inspect.Finding) error {
+				if d, ok := f.(*inspect.Damage); ok {
 					return d.Err
 				}
 				return nil

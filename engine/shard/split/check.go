@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/timerstore"
 	"github.com/mortarmq/mortarmq/engine/port"
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // Shard is the shard with number Index of a broker that has Count.
@@ -20,7 +20,7 @@ type Shard struct{ Index, Count int }
 // without data. state.Metadata is the broker's, whichever shard this is.
 //
 // If current is set, the snapshots are as new as the partitions, so the records that their rows name must exist.
-func (s Shard) Check(state *wal.ImageState, current bool) error {
+func (s Shard) Check(state *image.State, current bool) error {
 	for _, p := range state.Partitions {
 		if err := s.checkOwns("segments", p.ID.Topic, p.ID.Partition); err != nil {
 			return err
@@ -124,9 +124,9 @@ func checkHiddenTopics(meta *metadata.State, shards int) error {
 }
 
 // checkParcels checks that a shard's partitions hold the record of each parcel in its ledger.
-func checkParcels(meta *metadata.State, book *ledger.Book, partitions []wal.ImagePartition) error {
+func checkParcels(meta *metadata.State, book *ledger.Book, partitions []image.Partition) error {
 	for _, t := range hiddenTopics(meta) {
-		var stored wal.ImagePartition
+		var stored image.Partition
 		for _, p := range partitions {
 			if p.ID.Topic == t.ID {
 				stored = p

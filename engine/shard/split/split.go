@@ -20,7 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/shard/trim"
 	"github.com/mortarmq/mortarmq/engine/txn"
 	"github.com/mortarmq/mortarmq/engine/txn/txnrange"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // tableRules returns one rule for each ledger table.
@@ -33,7 +33,7 @@ func tableRules() []ledger.SplitRule {
 
 // States returns the snapshots of count shards, which must be a multiple of len(parents). It does not change parents,
 // and leaves the partitions' segments to the caller; see Partitions.
-func States(parents []wal.ImageState, count int) ([]wal.ImageState, error) {
+func States(parents []image.State, count int) ([]image.State, error) {
 	return statesByRules(parents, count, tableRules())
 }
 
@@ -59,7 +59,7 @@ type splitter struct {
 	windows [][]byte
 }
 
-func statesByRules(parents []wal.ImageState, count int, rules []ledger.SplitRule) ([]wal.ImageState, error) {
+func statesByRules(parents []image.State, count int, rules []ledger.SplitRule) ([]image.State, error) {
 	if count < len(parents) || count%len(parents) != 0 {
 		return nil, fmt.Errorf("%d is not a multiple of %d shards", count, len(parents))
 	}
@@ -75,7 +75,7 @@ func statesByRules(parents []wal.ImageState, count int, rules []ledger.SplitRule
 		s.ledgers = append(s.ledgers, ledger.NewSnapshotBuilder())
 		s.windows = append(s.windows, dedupsnap.Append(nil))
 	}
-	children := make([]wal.ImageState, count)
+	children := make([]image.State, count)
 	for i := range parents {
 		if err := s.divideShard(i, &parents[i], children); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", i, err)
@@ -94,7 +94,7 @@ func (s *splitter) shardOf(topic, partition uint16) int {
 }
 
 // divideShard sets the elements of children that come from one parent.
-func (s *splitter) divideShard(parent int, state *wal.ImageState, children []wal.ImageState) error {
+func (s *splitter) divideShard(parent int, state *image.State, children []image.State) error {
 	book := ledger.NewBook(nil, nil)
 	if err := book.Load(state.Cursors.Data); err != nil {
 		return err
@@ -113,7 +113,7 @@ func (s *splitter) divideShard(parent int, state *wal.ImageState, children []wal
 	for child := parent; child < s.newCount; child += s.oldCount {
 		c := &children[child]
 		*c = *state // the ledger's position is inherited too, because it keeps the ids of transactions unique
-		c.Metadata = wal.ImageSnapshot{}
+		c.Metadata = image.Snapshot{}
 		c.Cursors.Data = s.ledgers[child].Snapshot()
 		c.Producers = topicIDs.Wrap(s.windows[child])
 		s.ledgers[child] = ledger.SnapshotBuilder{} // only one parent's tables are in memory at a time

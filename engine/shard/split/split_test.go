@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/engine/shard/incarnation"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // The example broker has a topic of its users and both hidden topics.
@@ -54,10 +55,10 @@ func (e example) orders(shard int) []uint16 {
 	return slices.DeleteFunc([]uint16{4, 1, 6, 0, 3, 5, 2}, func(p uint16) bool { return e.shardOf(ordersID, p) != shard })
 }
 
-func (e example) states(t *testing.T) []wal.ImageState {
-	states := make([]wal.ImageState, e.count)
+func (e example) states(t *testing.T) []image.State {
+	states := make([]image.State, e.count)
 	for shard := range states {
-		states[shard].Cursors = wal.ImageSnapshot{Position: uint64(100 + shard%e.origin), Data: e.ledger(t, shard)}
+		states[shard].Cursors = image.Snapshot{Position: uint64(100 + shard%e.origin), Data: e.ledger(t, shard)}
 		windows := dedupsnap.Append(nil)
 		for _, p := range e.orders(shard) {
 			windows = dedupsnap.AppendWindow(windows, &dedupsnap.Window{
@@ -225,18 +226,18 @@ func wantError(t *testing.T, err error, text string) {
 
 func TestCheck_FindsWhatIsMisplacedOrMissing(t *testing.T) {
 	states := example{4, 1}.states(t)
-	for want, damage := range map[string]func(s *wal.ImageState){
-		"it has a cursor":           func(s *wal.ImageState) { s.Cursors = states[1].Cursors },
-		"it has a producer":         func(s *wal.ImageState) { s.Producers = states[1].Producers },
-		"it has segments":           func(s *wal.ImageState) { s.Partitions[0].ID.Partition = 0 },
-		"needs one on each of 4":    func(s *wal.ImageState) { s.Metadata.Data = example{2, 1}.metadata(t) },
-		"it lacks record 50":        func(s *wal.ImageState) { s.Partitions = nil },
-		"holds messages of topic 1": func(s *wal.ImageState) { s.Partitions[0].First++ },
+	for want, damage := range map[string]func(s *image.State){
+		"it has a cursor":           func(s *image.State) { s.Cursors = states[1].Cursors },
+		"it has a producer":         func(s *image.State) { s.Producers = states[1].Producers },
+		"it has segments":           func(s *image.State) { s.Partitions[0].ID.Partition = 0 },
+		"needs one on each of 4":    func(s *image.State) { s.Metadata.Data = example{2, 1}.metadata(t) },
+		"it lacks record 50":        func(s *image.State) { s.Partitions = nil },
+		"holds messages of topic 1": func(s *image.State) { s.Partitions[0].First++ },
 	} {
 		state := states[0]
-		state.Partitions = []wal.ImagePartition{{
+		state.Partitions = []image.Partition{{
 			ID:    wal.StreamID{Kind: wal.Messages, Topic: compactedID, Partition: 1},
-			First: wal.Sequence(parcelSequence), Newest: wal.ImageSegment{Next: wal.Sequence(parcelSequence + 1)},
+			First: wal.Sequence(parcelSequence), Newest: image.Segment{Next: wal.Sequence(parcelSequence + 1)},
 		}}
 		check(t, Shard{0, 4}.Check(&state, true))
 		damage(&state)

@@ -5,14 +5,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // FenceRestoredBackup rewrites the ledger snapshots of a backup's journals so that no transaction continues after a
 // restore. Every transactional id gets a new epoch, because its producer may be in a transaction that began after the
 // backup. Open ranges are aborted unless their commit was already decided. The first leader after the restore sets the
 // last sequence of each of those aborted ranges. A snapshot that needs no change is left as it is.
-func FenceRestoredBackup(states []wal.ImageState) error {
+func FenceRestoredBackup(states []image.State) error {
 	committed := make(map[kafkatxn.Txn]bool)
 	for i := range states {
 		snapshot := &states[i].Cursors

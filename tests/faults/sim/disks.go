@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // contents is what a node's segments hold.
@@ -47,15 +48,15 @@ func (s *scenario) contents(h *host) *contents {
 			continue
 		}
 		b = h.disk.ReadFileInto(b, p)
-		err := wal.InspectBytes(p, b, func(f wal.Finding) error {
+		err := inspect.Bytes(p, b, func(f inspect.Finding) error {
 			switch f := f.(type) {
-			case *wal.Damage:
+			case *inspect.Damage:
 				c.damaged = true
 				if !h.victim {
 					s.w.fail("node %d: %v", h.id, f.Err)
 					return errFull
 				}
-			case *wal.RecordFound:
+			case *inspect.RecordFound:
 				s.record(c, f, b[f.Offset:f.Offset+f.Length])
 			default:
 			}
@@ -74,7 +75,7 @@ func quarantined(p string) bool { return strings.Contains(path.Dir(p), "/quarant
 // kept reports whether a file is a former segment that waits for its replacement.
 func kept(p string) bool { return strings.HasPrefix(path.Base(p), "kept-") || isPending(p) }
 
-func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
+func (s *scenario) record(c *contents, f *inspect.RecordFound, raw []byte) {
 	if f.Stream.Kind != wal.Messages || f.Stream.Topic == 0 {
 		return // the header can't be read, which is told beside
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -53,8 +54,8 @@ func (v *diskReader) newestRound(h *host, log int) (newest wal.LogIndex) {
 		return journalFile(p) && path.Base(path.Dir(p)) == strconv.Itoa(log)
 	}
 	v.each(surely(h), ofLog, func(p string, b []byte) {
-		_ = wal.InspectBytes(p, b, func(f wal.Finding) error {
-			if r, ok := f.(*wal.RoundFound); ok && r.Position != nil {
+		_ = inspect.Bytes(p, b, func(f inspect.Finding) error {
+			if r, ok := f.(*inspect.RoundFound); ok && r.Position != nil {
 				newest = max(newest, r.Position.Point.Index)
 			}
 			return nil
@@ -109,8 +110,8 @@ func (v *diskReader) onDisk(d *simdisk.Disk, at place, value []byte) (found bool
 	stream := wal.StreamID{Kind: wal.Messages, Topic: at.topic, Partition: at.partition}
 	records := func(p string) bool { return !found && (journalFile(p) || path.Ext(p) == ".mqs") }
 	v.each(d, records, func(p string, b []byte) {
-		_ = wal.InspectBytes(p, b, func(f wal.Finding) error {
-			r, ok := f.(*wal.RecordFound)
+		_ = inspect.Bytes(p, b, func(f inspect.Finding) error {
+			r, ok := f.(*inspect.RecordFound)
 			if !ok || r.Stream != stream || at.seq < uint64(r.Record.Sequence) || at.seq > uint64(r.Record.Last()) {
 				return nil
 			}

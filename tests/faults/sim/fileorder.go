@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 const (
@@ -167,8 +168,8 @@ func (c *fileOrderCheck) checkSnapshot(file string, content []byte) {
 	reflects := func(id wal.StreamID, seq uint64) {
 		c.require(prerequisitesOf(c.appends[logStream{log, id}], seq), snapshotCompared, "publishes", file)
 	}
-	err := wal.InspectBytes(file, content, func(f wal.Finding) error {
-		snapshot, ok := f.(*wal.SnapshotFound)
+	err := inspect.Bytes(file, content, func(f inspect.Finding) error {
+		snapshot, ok := f.(*inspect.SnapshotFound)
 		switch {
 		case !ok:
 		case snapshot.Kind == wal.SnapshotMetadata:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // foldedLog is the newest snapshot that a node's disk has of the metadata or of a journal's deliveries. Without one both fields are zero.
@@ -92,8 +92,8 @@ func newestSnapshot(h *host, dir string) *foldedLog {
 	if at < 0 {
 		return l
 	}
-	whole := inspect(h, paths[at], func(f wal.Finding) {
-		if f, ok := f.(*wal.SnapshotFound); ok {
+	whole := inspectFile(h, paths[at], func(f inspect.Finding) {
+		if f, ok := f.(*inspect.SnapshotFound); ok {
 			l.position, l.snapshot = f.Position, bytes.Clone(f.Data)
 		}
 	})
@@ -110,8 +110,8 @@ func readRecords(h *host, dir string, behind uint64, records map[uint64]foldedRe
 		if path.Dir(p) != dir || (path.Ext(p) != ".mql" && path.Ext(p) != ".log") {
 			continue
 		}
-		inspect(h, p, func(f wal.Finding) {
-			found, ok := f.(*wal.RecordFound)
+		inspectFile(h, p, func(f inspect.Finding) {
+			found, ok := f.(*inspect.RecordFound)
 			if !ok || uint64(found.Record.Sequence) <= behind {
 				return
 			}
@@ -129,11 +129,11 @@ func readRecords(h *host, dir string, behind uint64, records map[uint64]foldedRe
 	return last
 }
 
-// inspect reads a file, and tells whether it is whole, as it has to be unless the host is the victim.
-func inspect(h *host, p string, found func(f wal.Finding)) (whole bool) {
+// inspectFile reads a file, and tells whether it is whole, as it has to be unless the host is the victim.
+func inspectFile(h *host, p string, found func(f inspect.Finding)) (whole bool) {
 	whole = true
-	_ = wal.InspectBytes(p, h.disk.ReadFile(p), func(f wal.Finding) error {
-		if d, ok := f.(*wal.Damage); ok {
+	_ = inspect.Bytes(p, h.disk.ReadFile(p), func(f inspect.Finding) error {
+		if d, ok := f.(*inspect.Damage); ok {
 			whole = false
 			if !h.victim {
 				h.w.fail("node %d: %v", h.id, d.Err)

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // Some runs start with nodes of the previous release, and so at its feature level. Rolling restarts move them between
@@ -104,8 +105,8 @@ func (w *world) checkLevelPersisted(level uint16) {
 // persistedLevel returns the feature level in a node's state file.
 func (h *host) persistedLevel() (level uint16) {
 	const path = "/data/" + wal.ReplicaStateName
-	_ = wal.InspectBytes(path, h.disk.ReadFile(path), func(f wal.Finding) error { // an unreadable file has no level
-		if slot, ok := f.(*wal.ReplicaFound); ok {
+	_ = inspect.Bytes(path, h.disk.ReadFile(path), func(f inspect.Finding) error { // an unreadable file has no level
+		if slot, ok := f.(*inspect.ReplicaFound); ok {
 			level = max(level, slot.State.Level)
 		}
 		return nil

@@ -4,7 +4,7 @@ import (
 	"path"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // In one of writeOnceRuns runs the nodes write a few records like the large runs of a busy partition
@@ -21,8 +21,8 @@ func (w *world) writesOnce() bool { return w.seed%writeOnceRuns == 1 }
 // lookAtRunFiles notes whether a node that crashes has records in run files.
 func (h *host) lookAtRunFiles() {
 	hasRecords := func(p string) bool {
-		return path.Ext(p) == ".mmr" && wal.InspectBytes(p, h.disk.ReadFile(p), func(f wal.Finding) error {
-			if _, ok := f.(*wal.RecordFound); ok {
+		return path.Ext(p) == ".mmr" && inspect.Bytes(p, h.disk.ReadFile(p), func(f inspect.Finding) error {
+			if _, ok := f.(*inspect.RecordFound); ok {
 				return errFull
 			}
 			return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -67,13 +68,13 @@ func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end
 // at any time, so they keep nothing.
 func salvageJournal(d *simdisk.Disk, p string, b []byte, visit func(wal.StreamID, *wal.Record)) {
 	var checkpoint, round wal.RoundNumber
-	found := func(f wal.Finding) error {
+	found := func(f inspect.Finding) error {
 		switch f := f.(type) {
-		case *wal.TableFound:
+		case *inspect.TableFound:
 			checkpoint = max(checkpoint, f.Round)
-		case *wal.RoundFound:
+		case *inspect.RoundFound:
 			round = f.Number
-		case *wal.RecordFound:
+		case *inspect.RecordFound:
 			if round > checkpoint && f.Stream.Kind == wal.Messages && !f.Record.IsGap() {
 				visit(f.Stream, f.Record)
 			}
@@ -82,8 +83,8 @@ func salvageJournal(d *simdisk.Disk, p string, b []byte, visit func(wal.StreamID
 		return nil
 	}
 	table := path.Join(path.Dir(p), "partitions.mmck")
-	_ = wal.InspectBytes(table, d.ReadFile(table), found) // what cannot be read counts as missing
-	_ = wal.InspectBytes(p, b, found)
+	_ = inspect.Bytes(table, d.ReadFile(table), found) // what cannot be read counts as missing
+	_ = inspect.Bytes(p, b, found)
 }
 
 // topicOfPath returns the topic in whose directory a file is, or 0.

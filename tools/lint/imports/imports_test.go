@@ -60,11 +60,10 @@ var allowed = map[string]string{
 	"wal/internal/diskio":   "ring wal/internal/format",
 	"wal/internal/waltest":  "ring wal/internal/format",
 	"wal/internal/journal":  "ring wal/internal/prefetch wal/internal/format wal/internal/diskio",
-	"wal/internal/inspect":  "ring wal/internal/format wal/internal/journal",
-	"wal/internal/image":    "ring wal/internal/format wal/internal/diskio wal/internal/journal",
-	"wal": "ring wal/internal/format wal/internal/diskio wal/internal/journal wal/internal/inspect " +
-		"wal/internal/image",
-	"wal/simdisk": "ring wal",
+	"wal/inspect":           "ring wal/internal/format wal/internal/journal",
+	"wal/image":             "ring wal/internal/format wal/internal/diskio wal/internal/journal",
+	"wal":                   "ring wal/internal/format wal/internal/diskio wal/internal/journal",
+	"wal/simdisk":           "ring wal",
 
 	"engine/internal/mpsc":       "",
 	"engine/coord/group":         "",
@@ -88,7 +87,7 @@ var allowed = map[string]string{
 	"engine/delivery/timerstore": "wal engine/delivery/ledger engine/coord/metadata engine/delivery/compact " +
 		"engine/delivery/logread engine/port",
 	"engine/shard/trim":   "wal engine/delivery/ledger",
-	"engine/txn/txnrange": "wal engine/delivery/ledger engine/port engine/shard/producer",
+	"engine/txn/txnrange": "wal wal/image engine/delivery/ledger engine/port engine/shard/producer",
 	"engine/delivery": "ring wal engine/internal/mpsc engine/delivery/ledger engine/coord/metadata " +
 		"engine/delivery/logread engine/port engine/txn engine/txn/txnrange " +
 		"engine/delivery/topicqueue " +
@@ -98,10 +97,10 @@ var allowed = map[string]string{
 		"engine/shard/fairqueue",
 	"engine/coord": "wal engine/internal/mpsc engine/coord/group engine/delivery/ledger engine/coord/metadata engine/shard/incarnation " +
 		"engine/shard/trim engine/delivery/compact engine/port engine/txn engine/delivery",
-	"engine/shard/split": "wal engine/coord engine/shard/dedupsnap engine/delivery/ledger engine/coord/metadata engine/port " +
+	"engine/shard/split": "wal wal/image engine/coord engine/shard/dedupsnap engine/delivery/ledger engine/coord/metadata engine/port " +
 		"engine/delivery/compact engine/delivery engine/delivery/timerstore engine/shard/trim " +
 		"engine/txn engine/txn/txnrange",
-	"engine": "ring wal engine/cluster/replica engine/coord engine/delivery engine/delivery/jobs " +
+	"engine": "ring wal wal/image wal/inspect engine/cluster/replica engine/coord engine/delivery engine/delivery/jobs " +
 		"engine/delivery/logread engine/internal/runloop engine/port engine/shard engine/shard/dedupsnap " +
 		"engine/shard/producer engine/shard/split engine/txn/txnrange",
 	"engine/cluster": "ring wal engine engine/cluster/peerwire engine/cluster/replica engine/coord engine/delivery " +
@@ -137,7 +136,7 @@ var allowed = map[string]string{
 		"cmd/internal/logqueue cmd/mortard/internal/config",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup cmd/internal/cli cmd/internal/memlimit",
-	"cmd/mortarmq/internal/restore":  "wal engine engine/delivery/ledger engine/coord/metadata engine/cluster/replica",
+	"cmd/mortarmq/internal/restore":  "wal wal/image wal/inspect engine engine/delivery/ledger engine/coord/metadata engine/cluster/replica",
 }
 
 // pure packages do no I/O, start no goroutines and read no clock.

@@ -98,7 +98,7 @@ func fieldTypes(t *doc.Type) map[string]string {
 
 // public lists the packages that other modules can import. The release guard keeps the names that user docs show.
 const public = `
-	protocol client client/admin client/mortarotel client/mortartest ring wal wal/simdisk
+	protocol client client/admin client/mortarotel client/mortartest ring wal wal/image wal/inspect wal/simdisk
 	net/admin net/kafka net/native net/peer
 	net/gateway net/gateway/console net/gateway/httpapi net/gateway/rocketmq net/gateway/sharequeue
 	engine engine/cluster engine/deadletter engine/port engine/txn engine/txn/txnrange

@@ -10,11 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // batch verifies a batch record and prints it, followed by its messages. Each of those is a "record" line with the
 // fields of an unbatched one, so scripts see the same lines however the producer grouped its messages.
-func (d *dumper) batch(f *wal.RecordFound, fields fieldList) error {
+func (d *dumper) batch(f *inspect.RecordFound, fields fieldList) error {
 	value := f.Record.Value
 	h, err := batch.ValidateStored(value, &d.inflated)
 	if errors.Is(err, protocol.CodeBatchTooLarge) && isOneWholeMessage(value, &h) {

@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []string) error {
@@ -84,7 +85,7 @@ func (d *dumper) paths(ctx context.Context, paths []string) error {
 		if info.IsDir() {
 			err = d.tree(ctx, path)
 		} else {
-			err = d.file(ctx, path, false, func(wal.Finding) {})
+			err = d.file(ctx, path, false, func(inspect.Finding) {})
 		}
 		if err != nil {
 			return err
@@ -166,11 +167,11 @@ func (d *dumper) printMissing(ctx context.Context, files *inventory) error {
 }
 
 // file prints one file and passes its findings to see. Inside a directory, it need not be a broker's file.
-func (d *dumper) file(ctx context.Context, path string, inside bool, see func(wal.Finding)) error {
+func (d *dumper) file(ctx context.Context, path string, inside bool, see func(inspect.Finding)) error {
 	d.path, d.corrupt, d.walked, d.unrelated = path, false, inside, false
 	d.files++
 	var stop error // an error that ends the whole dump
-	err := wal.Inspect(path, func(f wal.Finding) error {
+	err := inspect.File(path, func(f inspect.Finding) error {
 		see(f)
 		if stop = d.finding(f); ctx.Err() != nil {
 			stop = invocation.ErrInterrupted
@@ -183,8 +184,8 @@ func (d *dumper) file(ctx context.Context, path string, inside bool, see func(wa
 		d.files--
 		return nil
 	default: // such as a bad sector; the other files are still printed
-		see(&wal.Damage{Err: err})
-		stop = d.damage(&wal.Damage{Err: err})
+		see(&inspect.Damage{Err: err})
+		stop = d.damage(&inspect.Damage{Err: err})
 	}
 	if d.corrupt {
 		d.damaged++
@@ -195,46 +196,46 @@ func (d *dumper) file(ctx context.Context, path string, inside bool, see func(wa
 	return stop
 }
 
-// finding prints one result of wal.Inspect.
-func (d *dumper) finding(f wal.Finding) error {
+// finding prints one result of inspect.File.
+func (d *dumper) finding(f inspect.Finding) error {
 	d.note(f)
 	switch f := f.(type) {
-	case *wal.LogFound:
+	case *inspect.LogFound:
 		return d.print(0, logType(f.Stream.Kind), stream(f.Stream).with("journal", f.Journal, "base_sequence", f.Base,
 			"created", unixMs(f.CreatedMs)))
-	case *wal.RecordFound:
+	case *inspect.RecordFound:
 		return d.record(f)
-	case *wal.PaddingFound:
+	case *inspect.PaddingFound:
 		return d.print(f.Offset, "padding", fieldList{}.with("length", f.Length))
-	case *wal.IndexFound:
+	case *inspect.IndexFound:
 		return d.index(f)
-	case *wal.KeyRunFound:
+	case *inspect.KeyRunFound:
 		return d.print(f.Offset, "key_run", stream(f.Stream).with("first_sequence", f.First, "last_sequence", f.Last,
 			"time", unixMs(f.FirstMs), "entries", f.Entries, "buckets", f.Buckets, "length", f.Length))
-	case *wal.CheckpointFound:
+	case *inspect.CheckpointFound:
 		return d.print(0, "checkpoint", fieldList{}.with("next_sequence", f.Next, "durable_offset", f.Offset))
-	case *wal.TableFound:
+	case *inspect.TableFound:
 		return d.table(f)
-	case *wal.MarkFound:
+	case *inspect.MarkFound:
 		return d.print(f.Offset, "mark", fieldList{}.with("slot", f.Slot, "journal", f.Journal,
 			"generation", f.Generation, "epoch", f.Epoch, "round", f.Round, "sum", hex64(f.Sum)))
-	case *wal.ReplicaFound:
+	case *inspect.ReplicaFound:
 		return d.replica(f)
-	case *wal.CatchupFound:
+	case *inspect.CatchupFound:
 		return d.catchup(f)
-	case *wal.SnapshotFound:
+	case *inspect.SnapshotFound:
 		return d.snapshot(f)
-	case *wal.JournalFound:
+	case *inspect.JournalFound:
 		return d.print(0, "journal", fieldList{}.with("journal", f.Journal, "number", f.Number, "bytes", f.FileBytes))
-	case *wal.RoundFound:
+	case *inspect.RoundFound:
 		return d.round(f)
-	case *wal.UnusedFound:
+	case *inspect.UnusedFound:
 		what := "leftover" // rounds from before the file was reused
 		if f.Zero {
 			what = "zeros"
 		}
 		return d.print(f.Offset, what, fieldList{}.with("length", f.Length))
-	case *wal.Damage:
+	case *inspect.Damage:
 		return d.damage(f)
 	}
 	return nil
@@ -255,10 +256,10 @@ func isOneOf(path string, files ...*os.File) bool {
 	return false
 }
 
-func (d *dumper) damage(f *wal.Damage) error {
+func (d *dumper) damage(f *inspect.Damage) error {
 	// A stamp is empty if the disk was full. So is the lock file, which is never flushed, also after a power cut.
 	name := filepath.Base(d.path)
-	foreign := errors.Is(f.Err, wal.ErrUnknownFormat) || name == lockName || isOneOf(d.path, os.Stdout, os.Stderr)
+	foreign := errors.Is(f.Err, inspect.ErrUnknownFormat) || name == lockName || isOneOf(d.path, os.Stdout, os.Stderr)
 	if (d.walked && foreign) || volume.IsStamp(name) {
 		d.unrelated = true
 		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
@@ -300,7 +301,7 @@ func (d *dumper) bad(offset int64, err error) error {
 	return d.line(offset, "damage", fieldList{}.with("reason", err.Error()))
 }
 
-func (d *dumper) index(f *wal.IndexFound) error {
+func (d *dumper) index(f *inspect.IndexFound) error {
 	known := 0
 	for _, s := range f.Sums {
 		if s != 0 {
@@ -322,7 +323,7 @@ func (d *dumper) index(f *wal.IndexFound) error {
 	return nil
 }
 
-func (d *dumper) table(f *wal.TableFound) error {
+func (d *dumper) table(f *inspect.TableFound) error {
 	fields := fieldList{}.with("slot", f.Slot, "current", f.Current, "journal", f.Journal, "generation", f.Generation,
 		"epoch", f.Epoch, "round", f.Round, "commit", f.Commit)
 	if f.Log.Index > 0 {
@@ -347,7 +348,7 @@ func (d *dumper) table(f *wal.TableFound) error {
 	return nil
 }
 
-func (d *dumper) round(f *wal.RoundFound) error {
+func (d *dumper) round(f *inspect.RoundFound) error {
 	what := "round"
 	switch {
 	case f.Stale:
@@ -407,7 +408,7 @@ func recordFields(id wal.StreamID, r *wal.Record) fieldList {
 	return fields
 }
 
-func (d *dumper) record(f *wal.RecordFound) error {
+func (d *dumper) record(f *inspect.RecordFound) error {
 	if d.o.check && f.Stream.Kind == wal.Messages && f.Record.Flags&wal.FlagBatch == 0 {
 		return nil // the checksum is valid, and the value is opaque
 	}
@@ -429,14 +430,14 @@ func (d *dumper) record(f *wal.RecordFound) error {
 	return d.print(f.Offset, "record", fields.with("value_bytes", len(r.Value), "value", d.clip(r.Value)))
 }
 
-func (d *dumper) replica(f *wal.ReplicaFound) error {
+func (d *dumper) replica(f *inspect.ReplicaFound) error {
 	s := &f.State
 	return d.print(f.Offset, "node_state", fieldList{}.with("slot", f.Slot, "generation", f.Generation, "node", s.Node,
 		"cluster", fmt.Sprintf("%x", s.Cluster), "logs", s.Logs, "promised_epoch", s.Promised, "candidate", s.Candidate,
 		"forming", s.Forming, "learner", s.Learner, "suspect", s.Suspect, "alone", s.Alone, "diverged", s.Diverged))
 }
 
-func (d *dumper) catchup(f *wal.CatchupFound) error {
+func (d *dumper) catchup(f *inspect.CatchupFound) error {
 	s := &f.State
 	return d.print(f.Offset, "catchup", fieldList{}.with("slot", f.Slot, "generation", f.Generation, "leader", s.Leader,
 		"epoch", s.Epoch, "from_index", s.From.Index, "from_epoch", s.From.Epoch, "target_index", s.Target.Index,

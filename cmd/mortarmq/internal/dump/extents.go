@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // logName matches the files that hold a stream's records, and the sequence in their names.
@@ -36,9 +37,9 @@ type streamFiles struct {
 }
 
 // observer returns the function that takes the findings of one of the directory's files.
-func (s *streamFiles) observer(path string) func(wal.Finding) {
+func (s *streamFiles) observer(path string) func(inspect.Finding) {
 	if filepath.Ext(path) == ".tmp" {
-		return func(wal.Finding) {}
+		return func(inspect.Finding) {}
 	}
 	name := logName.FindStringSubmatch(filepath.Base(path))
 	if name == nil {
@@ -50,25 +51,25 @@ func (s *streamFiles) observer(path string) func(wal.Finding) {
 		s.logs = map[string]*logExtent{}
 	}
 	s.logs[name[0]] = log
-	return func(f wal.Finding) {
+	return func(f inspect.Finding) {
 		switch f := f.(type) {
-		case *wal.LogFound:
+		case *inspect.LogFound:
 			s.id, log.first = f.Stream, cmp.Or(log.first, f.Base)
-		case *wal.RecordFound:
+		case *inspect.RecordFound:
 			log.next = f.Record.Last() + 1
-		case *wal.Damage:
+		case *inspect.Damage:
 			log.damaged = true
 		}
 	}
 }
 
-func (s *streamFiles) observeOther(f wal.Finding) {
+func (s *streamFiles) observeOther(f inspect.Finding) {
 	switch f := f.(type) {
-	case *wal.SnapshotFound:
+	case *inspect.SnapshotFound:
 		s.snapshot = max(s.snapshot, wal.Sequence(f.Position))
-	case *wal.IndexFound:
+	case *inspect.IndexFound:
 		s.id, s.indexed = f.Stream, min(cmp.Or(s.indexed, f.Base), f.Base)
-	case *wal.CheckpointFound:
+	case *inspect.CheckpointFound:
 		s.checkpointed = f.Next
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // journalSummary combines the files of one journal. A file whose first round is gone looks unused, so missing rounds
@@ -66,12 +67,12 @@ func (d *dumper) journal() *journalSummary {
 }
 
 // note adds a finding to the summary of its journal.
-func (d *dumper) note(f wal.Finding) {
+func (d *dumper) note(f inspect.Finding) {
 	switch f := f.(type) {
-	case *wal.JournalFound:
+	case *inspect.JournalFound:
 		d.current = d.journal()
 		d.current.found, d.current.first = true, f.First
-	case *wal.RoundFound:
+	case *inspect.RoundFound:
 		if f.Offset == d.current.first {
 			d.current.first = 0
 		}
@@ -83,10 +84,10 @@ func (d *dumper) note(f wal.Finding) {
 		} else {
 			d.current.spans = append(d.current.spans, roundSpan{f.Number, f.Number})
 		}
-	case *wal.MarkFound:
+	case *inspect.MarkFound:
 		j := d.journal()
 		j.marked = max(j.marked, f.Round)
-	case *wal.TableFound:
+	case *inspect.TableFound:
 		if f.Current {
 			d.journal().settled = f.Round
 		}

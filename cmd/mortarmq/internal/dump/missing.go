@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // missing is a file that should exist, or a range of sequences that no file in a directory holds.
@@ -84,12 +85,12 @@ func (v *inventory) enter(dir string) {
 }
 
 // observer returns the function that takes a file's findings.
-func (v *inventory) observer(path string) func(wal.Finding) {
+func (v *inventory) observer(path string) func(inspect.Finding) {
 	path, _ = v.resolve(path)
 	if files := v.streams[filepath.Dir(path)]; files != nil {
 		return files.observer(path)
 	}
-	return func(wal.Finding) {}
+	return func(inspect.Finding) {}
 }
 
 // missing returns the result, once all files have been read.

@@ -12,6 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // checkPlacement reports the shards of a data directory that hold another shard's state, which a broker would ignore.
@@ -41,13 +43,13 @@ func (d *dumper) checkPlacement(dir string) error {
 }
 
 // readState returns the partitions in a shard's checkpoint table, and the snapshots of its ledger and producers.
-func (s *shard) readState() *wal.ImageState {
-	state := &wal.ImageState{Producers: lastSnapshot(s.dir, "journal/*/dedup.mmdd")}
+func (s *shard) readState() *image.State {
+	state := &image.State{Producers: lastSnapshot(s.dir, "journal/*/dedup.mmdd")}
 	state.Cursors.Data = lastSnapshot(s.dir, "ledger/*/cursor.mqc")
 	for _, dir := range slices.Sorted(maps.Keys(s.streams)) {
 		if stream := s.streams[dir]; stream.Stream.Kind == wal.Messages {
-			state.Partitions = append(state.Partitions, wal.ImagePartition{
-				ID: stream.Stream, First: stream.first, Newest: wal.ImageSegment{Next: stream.Next},
+			state.Partitions = append(state.Partitions, image.Partition{
+				ID: stream.Stream, First: stream.first, Newest: image.Segment{Next: stream.Next},
 			})
 		}
 	}
@@ -55,14 +57,14 @@ func (s *shard) readState() *wal.ImageState {
 }
 
 // lastSnapshot returns the content of the matching snapshot whose name sorts last. It returns nil if there is none, or
-// if it is larger than wal.MaxInspectSnapshot.
+// if it is larger than inspect.MaxSnapshot.
 func lastSnapshot(dir, pattern string) (data []byte) {
 	names := slices.DeleteFunc(glob(dir, pattern), func(name string) bool { return filepath.Ext(name) == ".tmp" })
 	if len(names) == 0 {
 		return nil
 	}
-	observe(filepath.Join(dir, slices.Max(names)), func(f wal.Finding) {
-		if snapshot, ok := f.(*wal.SnapshotFound); ok {
+	observe(filepath.Join(dir, slices.Max(names)), func(f inspect.Finding) {
+		if snapshot, ok := f.(*inspect.SnapshotFound); ok {
 			data = bytes.Clone(snapshot.Data)
 		}
 	})

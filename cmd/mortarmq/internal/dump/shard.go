@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 const (
@@ -23,21 +24,21 @@ const (
 type shard struct {
 	dir string
 	// table is nil if there is no readable one.
-	table *wal.TableFound
+	table *inspect.TableFound
 	// streams are the table's rows, by directory.
 	streams map[string]durableStream
 }
 
 type durableStream struct {
-	wal.TableRow
+	inspect.TableRow
 	first wal.Sequence
 }
 
 func readShard(dir string) *shard {
 	s := &shard{dir: dir, streams: map[string]durableStream{}}
 	for _, name := range glob(dir, "journal/*/"+tableName) {
-		observe(filepath.Join(dir, name), func(f wal.Finding) {
-			if t, ok := f.(*wal.TableFound); ok && t.Current {
+		observe(filepath.Join(dir, name), func(f inspect.Finding) {
+			if t, ok := f.(*inspect.TableFound); ok && t.Current {
 				s.table = t
 			}
 		})
@@ -95,8 +96,8 @@ func journalCount(dir string) (n int) {
 			n = layout.Journals
 		}
 	}
-	observe(filepath.Join(dir, wal.ReplicaStateName), func(f wal.Finding) {
-		if r, ok := f.(*wal.ReplicaFound); ok {
+	observe(filepath.Join(dir, wal.ReplicaStateName), func(f inspect.Finding) {
+		if r, ok := f.(*inspect.ReplicaFound); ok {
 			if n = int(r.State.Logs); r.State.Forming || r.State.Learner {
 				n = 0
 			}
@@ -135,12 +136,12 @@ func missingJournals(dataDir string) (list []missing) {
 }
 
 // observe inspects a file without printing it.
-func observe(path string, see func(wal.Finding)) {
+func observe(path string, see func(inspect.Finding)) {
 	if !isFile(path) { // opening a pipe would block
 		return
 	}
-	if err := wal.Inspect(path, func(f wal.Finding) error { see(f); return nil }); err != nil {
-		see(&wal.Damage{Err: err})
+	if err := inspect.File(path, func(f inspect.Finding) error { see(f); return nil }); err != nil {
+		see(&inspect.Damage{Err: err})
 	}
 }
 

@@ -12,10 +12,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // ledgerRecord prints a record of the delivery ledger, with a line for each item.
-func (d *dumper) ledgerRecord(f *wal.RecordFound, fields fieldList) error {
+func (d *dumper) ledgerRecord(f *inspect.RecordFound, fields fieldList) error {
 	if err := d.print(f.Offset, "record", fields.with("value_bytes", len(f.Record.Value))); err != nil {
 		return err
 	}
@@ -131,7 +132,7 @@ func failures(it *ledger.Item) list {
 }
 
 // metadataRecord prints a mutation.
-func (d *dumper) metadataRecord(f *wal.RecordFound, fields fieldList) error {
+func (d *dumper) metadataRecord(f *inspect.RecordFound, fields fieldList) error {
 	m, err := metadata.DecodeMutation(f.Record.Value)
 	if err != nil {
 		if err := d.print(f.Offset, "record", fields.with("value_bytes", len(f.Record.Value))); err != nil {
@@ -212,7 +213,7 @@ func (o object) String() string { return string(o) }
 func (o object) MarshalJSON() ([]byte, error) { return json.RawMessage(o).MarshalJSON() }
 
 // snapshot prints a snapshot and the state in it.
-func (d *dumper) snapshot(f *wal.SnapshotFound) error {
+func (d *dumper) snapshot(f *inspect.SnapshotFound) error {
 	what := strings.ReplaceAll(f.Kind.String(), " ", "_")
 	header := fieldList{}.with("epoch", f.Epoch, "position", f.Position, "bytes", f.Length)
 	if err := d.print(0, what, header); err != nil {
@@ -220,7 +221,7 @@ func (d *dumper) snapshot(f *wal.SnapshotFound) error {
 	}
 	if f.Data == nil {
 		return d.print(0, "note", fieldList{}.with("text",
-			fmt.Sprintf("its content is larger than %d bytes and is not printed", wal.MaxInspectSnapshot)))
+			fmt.Sprintf("its content is larger than %d bytes and is not printed", inspect.MaxSnapshot)))
 	}
 	var err error
 	switch f.Kind {

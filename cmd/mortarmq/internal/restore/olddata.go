@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
 // oldData reads the state of a broker from its files, and changes nothing. The broker may have crashed, so the
@@ -52,8 +53,8 @@ func (o *oldData) read(dir engine.RestoreDir, shards int) error {
 	if err := inspectAll(string(dir), "metadata/mmms-*.bin", o.readSnapshot); err != nil {
 		return err
 	}
-	err := inspectAll(string(dir), "metadata/mmml-*.log", func(f wal.Finding) error {
-		if r, ok := f.(*wal.RecordFound); ok {
+	err := inspectAll(string(dir), "metadata/mmml-*.log", func(f inspect.Finding) error {
+		if r, ok := f.(*inspect.RecordFound); ok {
 			return o.addMutation(r.Record)
 		}
 		return nil
@@ -67,8 +68,8 @@ func (o *oldData) read(dir engine.RestoreDir, shards int) error {
 	return o.applyMutations()
 }
 
-func (o *oldData) readSnapshot(f wal.Finding) error {
-	snapshot, ok := f.(*wal.SnapshotFound)
+func (o *oldData) readSnapshot(f inspect.Finding) error {
+	snapshot, ok := f.(*inspect.SnapshotFound)
 	if !ok || snapshot.Position < o.meta.MutationID() {
 		return nil
 	}
@@ -90,8 +91,8 @@ func (o *oldData) addMutation(r *wal.Record) error {
 func (o *oldData) readJournal(shardDir string, shard int) error {
 	dir := filepath.Join(shardDir, "journal", fmt.Sprint(shard))
 	var checkpointed wal.RoundNumber
-	err := inspectAll(dir, "partitions.mmck", func(f wal.Finding) error {
-		if table, ok := f.(*wal.TableFound); ok && table.Current {
+	err := inspectAll(dir, "partitions.mmck", func(f inspect.Finding) error {
+		if table, ok := f.(*inspect.TableFound); ok && table.Current {
 			checkpointed = table.Round
 			for _, row := range table.Rows {
 				o.next[row.Stream] = row.Next
@@ -104,14 +105,14 @@ func (o *oldData) readJournal(shardDir string, shard int) error {
 	}
 	// The messages of checkpointed rounds may belong to a deleted topic whose id has been reused.
 	var hasRounds, isNew bool
-	err = inspectAll(dir, "*.mmj", func(f wal.Finding) error {
+	err = inspectAll(dir, "*.mmj", func(f inspect.Finding) error {
 		switch f := f.(type) {
-		case *wal.RoundFound:
+		case *inspect.RoundFound:
 			hasRounds, isNew = true, f.Number > checkpointed
 			for i := 0; i < len(f.Runs) && isNew; i++ {
 				o.extend(f.Runs[i].Stream, f.Runs[i].Last)
 			}
-		case *wal.RecordFound:
+		case *inspect.RecordFound:
 			if f.Stream.Kind == wal.Metadata {
 				return o.addMutation(f.Record)
 			}
@@ -173,11 +174,11 @@ func (o *oldData) describe() *backup.Manifest {
 }
 
 // inspectAll passes the contents of the files in dir that match a pattern to visit.
-func inspectAll(dir, pattern string, visit func(wal.Finding) error) error {
+func inspectAll(dir, pattern string, visit func(inspect.Finding) error) error {
 	names, _ := fs.Glob(os.DirFS(dir), pattern) // fails only for a malformed pattern
 	for _, name := range names {
 		// In a dry run, the broker may have removed the file since.
-		if err := wal.Inspect(filepath.Join(dir, name), visit); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := inspect.File(filepath.Join(dir, name), visit); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

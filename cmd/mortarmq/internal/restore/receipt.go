@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 const useEmptyDir = "restore never overwrites data, so use an empty directory"
@@ -34,7 +34,7 @@ type receipt struct {
 
 // segment is a complete segment and the SHA-256 of the backup file that it was made from.
 type segment struct {
-	wal.ImageSegment
+	image.Segment
 	Source string `json:"source"`
 }
 
@@ -68,8 +68,8 @@ func (r *receipt) save(dir engine.RestoreDir) error {
 	return file.Fill(func(temp *os.File) error { return json.NewEncoder(temp).Encode(r) })
 }
 
-// inspect decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.
-func inspect(dir engine.RestoreDir, b *backup.Backup, shards engine.ShardCount) (map[string]segment, error) {
+// inspectDir decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.
+func inspectDir(dir engine.RestoreDir, b *backup.Backup, shards engine.ShardCount) (map[string]segment, error) {
 	if _, err := os.Stat(string(dir)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

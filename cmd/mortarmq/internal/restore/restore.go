@@ -25,6 +25,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/latewrite"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 // parallelFiles is how many segments are written at once, so that one's flush overlaps the next one's checksums.
@@ -122,7 +123,7 @@ func Plan(b *backup.Backup, o Options) ([]ShardPlan, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = inspect(r.dir, b, r.shards)
+	_, err = inspectDir(r.dir, b, r.shards)
 	return plan.shards, cmp.Or(err, plan.check())
 }
 
@@ -166,8 +167,8 @@ func newRestorer(b *backup.Backup, o Options) (*restorer, error) {
 func (r *restorer) splits() bool { return int(r.shards) != len(r.backup.Shards) }
 
 // checkTarget refuses a directory that cannot take the restore, and returns the segments of an earlier one.
-func (r *restorer) checkTarget(states []wal.ImageState) (map[string]segment, error) {
-	earlier, err := inspect(r.dir, r.backup, r.shards)
+func (r *restorer) checkTarget(states []image.State) (map[string]segment, error) {
+	earlier, err := inspectDir(r.dir, r.backup, r.shards)
 	// The estimate is too high for a file system that compresses. It must not keep a plain restore from trying.
 	if err != nil || r.opts.Shards == 0 {
 		return earlier, err
@@ -207,7 +208,7 @@ func originAfter(b *backup.Backup, was [16]byte) (origin [16]byte) {
 }
 
 // readStates reads and verifies the backup's snapshots, and returns those of every restored shard.
-func (r *restorer) readStates() ([]wal.ImageState, error) {
+func (r *restorer) readStates() ([]image.State, error) {
 	b, id := r.backup, r.identity()
 	meta, err := b.ReadBlob(b.Metadata)
 	if err != nil {
@@ -222,7 +223,7 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 	if state.Origin() != was {
 		meta = state.AppendSnapshot(nil)
 	}
-	states := make([]wal.ImageState, len(b.Shards))
+	states := make([]image.State, len(b.Shards))
 	for i, shard := range b.Shards {
 		s := &states[i]
 		s.Epoch, s.JournalFileBytes = wal.Epoch(max(b.Epoch, 1)), r.opts.JournalFileBytes
@@ -233,7 +234,7 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 			s.Log = wal.LogPoint{Epoch: s.Epoch, Index: 1}
 		}
 		// The filler takes a position of its own: as record 1 it would pass for the whole ledger if the snapshot were lost.
-		s.Cursors = wal.ImageSnapshot{Position: shard.LedgerPosition + 1, Filler: []byte{1, byte(ledger.KindForget), 0, 0, 0, 0, 0, 0}}
+		s.Cursors = image.Snapshot{Position: shard.LedgerPosition + 1, Filler: []byte{1, byte(ledger.KindForget), 0, 0, 0, 0, 0, 0}}
 		s.Cursors.Data, err = b.ReadBlob(shard.Cursors)
 		if err != nil {
 			return nil, err
@@ -251,7 +252,7 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 			return nil, fmt.Errorf("cannot read the backup's producers: %w", err)
 		}
 	}
-	states[0].Metadata = wal.ImageSnapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
+	states[0].Metadata = image.Snapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
 	if !r.splits() {
 		return states, nil
 	}
@@ -264,7 +265,7 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 
 // write brings the directory from whatever an earlier run left to the backup's state. The receipt on disk never lists a segment that is
 // incomplete or about to be replaced.
-func (r *restorer) write(ctx context.Context, earlier map[string]segment, states []wal.ImageState) error {
+func (r *restorer) write(ctx context.Context, earlier map[string]segment, states []image.State) error {
 	r.receipt = newReceipt(r.backup, r.shards)
 	missing, keep := r.plan(earlier)
 	if err := r.receipt.save(r.dir); err != nil {
@@ -292,7 +293,7 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 }
 
 // commit writes every shard's journal, snapshots and checkpoint table, and notes the fingerprint of journal 0.
-func (r *restorer) commit(ctx context.Context, states []wal.ImageState) error {
+func (r *restorer) commit(ctx context.Context, states []image.State) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelShards)
 	for i := range states {
@@ -310,7 +311,7 @@ func (r *restorer) commit(ctx context.Context, states []wal.ImageState) error {
 	return group.Wait()
 }
 
-func (r *restorer) shardOf(p partition) wal.Image { return r.dir.Shard(p.shard) }
+func (r *restorer) shardOf(p partition) image.Shard { return r.dir.Shard(p.shard) }
 
 // plan takes over the segments that an earlier run made from the same bytes. It returns the pieces to copy and the paths to keep.
 func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[string]bool) {
@@ -367,7 +368,7 @@ func (r *restorer) copy(ctx context.Context, pieces []piece) error {
 }
 
 // record adds a complete segment to the receipt.
-func (r *restorer) record(p piece, written wal.ImageSegment, total int64) error {
+func (r *restorer) record(p piece, written image.Segment, total int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
@@ -390,13 +391,13 @@ func (r *restorer) progress(total int64) {
 }
 
 // addPartitions tells each shard where its partitions begin and end.
-func (r *restorer) addPartitions(states []wal.ImageState) {
+func (r *restorer) addPartitions(states []image.State) {
 	for _, p := range r.partitions {
-		image := wal.ImagePartition{ID: p.id, First: wal.Sequence(p.source.Next)}
+		written := image.Partition{ID: p.id, First: wal.Sequence(p.source.Next)}
 		if files := p.source.Files; len(files) > 0 {
-			image.First = wal.Sequence(files[0].First)
-			image.Newest = r.receipt.Segments[piece{p, files[len(files)-1]}.key()].ImageSegment
+			written.First = wal.Sequence(files[0].First)
+			written.Newest = r.receipt.Segments[piece{p, files[len(files)-1]}.key()].Segment
 		}
-		states[p.shard].Partitions = append(states[p.shard].Partitions, image)
+		states[p.shard].Partitions = append(states[p.shard].Partitions, written)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/wal/image"
 )
 
 const (
@@ -49,7 +50,7 @@ type fileSystem struct {
 }
 
 // planSpace estimates the space that the restore needs. It changes nothing.
-func (r *restorer) planSpace(states []wal.ImageState) (*spacePlan, error) {
+func (r *restorer) planSpace(states []image.State) (*spacePlan, error) {
 	plan := &spacePlan{shards: make([]ShardPlan, len(states))}
 	meta, err := metadata.DecodeSnapshot(states[0].Metadata.Data)
 	if err != nil {
@@ -77,7 +78,7 @@ func (r *restorer) planSpace(states []wal.ImageState) (*spacePlan, error) {
 func wholeBlocks(size int64) int64 { return (size + blockBytes - 1) / blockBytes * blockBytes }
 
 // addShard completes the plan of a shard whose segments have been counted.
-func (p *spacePlan) addShard(i int, dir string, state *wal.ImageState) error {
+func (p *spacePlan) addShard(i int, dir string, state *image.State) error {
 	s := &p.shards[i]
 	s.Dir = dir
 	s.Bytes += int64(len(state.Metadata.Data) + len(state.Cursors.Data))

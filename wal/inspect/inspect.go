@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound, *KeyRunFound,
+// Finding is one thing that File found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound, *KeyRunFound,
 // *CheckpointFound, *TableFound, *MarkFound, *ReplicaFound, *CatchupFound, *SnapshotFound, *JournalFound, *RoundFound,
 // *UnusedFound or *Damage.
 // Findings come in the order of the file.
@@ -136,7 +136,7 @@ type SnapshotFound struct {
 	Position uint64
 	// Length of the data, in bytes.
 	Length int64
-	// Data is the encoded state, which is valid until visit returns. It is nil if Length exceeds MaxInspectSnapshot.
+	// Data is the encoded state, which is valid until visit returns. It is nil if Length exceeds MaxSnapshot.
 	Data []byte
 }
 
@@ -164,8 +164,8 @@ func (*UnusedFound) finding()     {}
 func (*Damage) finding()          {}
 
 const (
-	// MaxInspectSnapshot is the largest snapshot whose data Inspect hands over, in bytes. Larger ones are only checked.
-	MaxInspectSnapshot = 64 << 20
+	// MaxSnapshot is the largest snapshot whose data File hands over, in bytes. Larger ones are only checked.
+	MaxSnapshot = 64 << 20
 	// maxIndexFileBytes bounds the size of an index file. The largest segment's index takes less than half of it.
 	maxIndexFileBytes = 8 << 20
 	// readWindowBytes is how much is read at a time.
@@ -180,11 +180,11 @@ var (
 	errSlotDamaged  = errors.New("the slot is torn or damaged")
 )
 
-// Inspect reads one file of a data directory and calls visit for its contents and its damage, continuing after damage
+// File reads one file of a data directory and calls visit for its contents and its damage, continuing after damage
 // where possible. It only reads, and streams large files. A broker may be using the file, in which case its end may
 // look torn. Damage is reported as a Finding; the returned error comes from reading or from visit, and ends the
 // inspection.
-func Inspect(path string, visit func(Finding) error) error {
+func File(path string, visit func(Finding) error) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -200,14 +200,14 @@ func Inspect(path string, visit func(Finding) error) error {
 	return (&inspector{path: path, r: f, size: info.Size(), visit: visit, isRealFile: true}).run()
 }
 
-// InspectReader is Inspect for size bytes of r. path is used in errors. If it looks like a path in a data directory,
+// Reader is File for size bytes of r. path is used in errors. If it looks like a path in a data directory,
 // the file's header is checked against it.
-func InspectReader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
+func Reader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
 	return (&inspector{path: path, r: r, size: size, visit: visit}).run()
 }
 
-// InspectBytes is InspectReader for a file that is in memory as a whole.
-func InspectBytes(path string, b []byte, visit func(Finding) error) error {
+// Bytes is Reader for a file that is in memory as a whole.
+func Bytes(path string, b []byte, visit func(Finding) error) error {
 	return (&inspector{path: path, size: int64(len(b)), visit: visit, buf: b}).run()
 }
 
@@ -594,7 +594,7 @@ func (in *inspector) inspectSnapshot(kind format.SnapshotKind) error {
 	}
 	sum := format.CRCWithout(head, format.SnapshotCRCOffset)
 	found := &SnapshotFound{Kind: kind, Epoch: h.Epoch, Position: h.Position, Length: int64(h.Length)}
-	keep := h.Length <= MaxInspectSnapshot
+	keep := h.Length <= MaxSnapshot
 	if keep {
 		found.Data = make([]byte, 0, h.Length)
 	}

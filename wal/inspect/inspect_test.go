@@ -19,12 +19,12 @@ import (
 func inspectBytes(t testing.TB, path string, b []byte) []string {
 	t.Helper()
 	var lines []string
-	err := InspectReader(path, bytes.NewReader(b), int64(len(b)), func(f Finding) error {
+	err := Reader(path, bytes.NewReader(b), int64(len(b)), func(f Finding) error {
 		lines = append(lines, describe(f))
 		return nil
 	})
 	if err != nil {
-		t.Fatalf("InspectReader: %v", err)
+		t.Fatalf("Reader: %v", err)
 	}
 	return lines
 }
@@ -336,20 +336,20 @@ func TestInspect_ReadsFilesAndPassesErrorsOn(t *testing.T) {
 	}
 	stop := errors.New("enough")
 	n := 0
-	err := Inspect(path, func(Finding) error {
+	err := File(path, func(Finding) error {
 		if n++; n == 3 {
 			return stop
 		}
 		return nil
 	})
 	if !errors.Is(err, stop) || n != 3 {
-		t.Errorf("Inspect = %v after %d findings", err, n)
+		t.Errorf("File = %v after %d findings", err, n)
 	}
-	if err := Inspect(path+".missing", nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("Inspect of a missing file = %v", err)
+	if err := File(path+".missing", nil); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("File of a missing file = %v", err)
 	}
-	if err := Inspect(t.TempDir(), nil); err == nil {
-		t.Error("Inspect of a directory succeeds")
+	if err := File(t.TempDir(), nil); err == nil {
+		t.Error("File of a directory succeeds")
 	}
 }
 
@@ -371,7 +371,7 @@ func TestInspect_IndexIsComparedWithItsSegment(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		err := Inspect(path+format.IndexSuffix, func(f Finding) error {
+		err := File(path+format.IndexSuffix, func(f Finding) error {
 			lines = append(lines, strings.ReplaceAll(describe(f), dir, "DIR"))
 			return nil
 		})
@@ -388,7 +388,7 @@ func TestInspect_IndexIsComparedWithItsSegment(t *testing.T) {
 	if err := os.Remove(path + format.SegmentSuffix); err != nil {
 		t.Fatal(err)
 	}
-	if err := Inspect(path+format.IndexSuffix, func(Finding) error { return nil }); err != nil {
+	if err := File(path+format.IndexSuffix, func(Finding) error { return nil }); err != nil {
 		t.Errorf("without a segment: %v", err)
 	}
 }
@@ -404,7 +404,7 @@ func TestInspect_LargeRecordsCrossTheWindow(t *testing.T) {
 		format.PutRecord(b[at:], &format.Record{Sequence: format.Sequence(i + 1), LeaderEpoch: 1, Value: bytes.Repeat([]byte{'a' + byte(i)}, n)})
 	}
 	seen := 0
-	err := InspectReader("x.mqs", bytes.NewReader(b), int64(len(b)), func(f Finding) error {
+	err := Reader("x.mqs", bytes.NewReader(b), int64(len(b)), func(f Finding) error {
 		switch f := f.(type) {
 		case *RecordFound:
 			if len(f.Record.Value) != sizes[seen] {
@@ -448,7 +448,7 @@ func FuzzInspect(f *testing.F) {
 	f.Fuzz(func(t *testing.T, path string, b []byte) {
 		size := int64(len(b))
 		n := 0
-		err := InspectReader(path, bytes.NewReader(b), size, func(found Finding) error {
+		err := Reader(path, bytes.NewReader(b), size, func(found Finding) error {
 			n++
 			switch found := found.(type) {
 			case *RecordFound:
@@ -463,7 +463,7 @@ func FuzzInspect(f *testing.F) {
 			return nil
 		})
 		if err != nil {
-			t.Fatalf("InspectReader: %v", err)
+			t.Fatalf("Reader: %v", err)
 		}
 		if n == 0 && !format.AllZero(b) {
 			t.Fatal("nothing was found, not even damage")
