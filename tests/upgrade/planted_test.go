@@ -27,7 +27,7 @@ var plantings = []struct {
 	{"surfaces", "(GoAPI|Flags|Settings_|CLI_Dump|HTTPAPI|RocketMQ)/NEWEST|Admin/NEWEST/standalone|" +
 		"CLI_Output/NEWEST/text/current_CLI_with_current", []plant{
 		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
-		{"protocol", `MaxTraceGroups = 1024`, `MaxTraceGroups = 1023`, `incompatible change .*protocol.MaxTraceGroups`},
+		{"protocol", `= 0x6009`, `= 0x60F9`, `incompatible change .*protocol.CodeDivergentCommitted`},
 		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
 		{"cmd/internal/exit", `With(Usage,`, `With(Local,`, `exit code 1, want 2`},
 		{"cmd/mortarmq", "type topicRow struct {", "type topicRow struct {\nID int `json:\"id\"`", `"topics list": is`},
