@@ -1,12 +1,14 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"math"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 )
 
 // spreadConsumer opens a member for each share of a spread topic, and connects it to the Consumer's inbox and slots.
@@ -19,9 +21,10 @@ type spreadConsumer struct {
 	cancelHandlersCtx context.CancelFunc // cancels the handlers
 	members           *placementSessions[member]
 
-	consumerID    uint64     // lets every replica group sort the consumers in the same order
-	creatingGroup bool       // the group is new and starts at the latest messages; see createGroupAtLatest
-	callbackMu    sync.Mutex // serializes the members' calls of OnAssign and OnRevoke
+	consumerID    uint64      // lets every replica group sort the consumers in the same order
+	creatingGroup bool        // the group is new and starts at the latest messages; see createGroupAtLatest
+	callbackMu    sync.Mutex  // serializes the members' calls of OnAssign and OnRevoke
+	isOpen        atomic.Bool // openSpread has succeeded
 }
 
 // openSpread joins the group in the shares of route. After an error the Consumer is closed.
@@ -47,6 +50,7 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 		_ = k.Close(ctx) // the original error is the one to report
 		return err
 	}
+	s.isOpen.Store(true)
 	context.AfterFunc(s.members.ctx, s.onMembersEnded)
 	return nil
 }
@@ -69,6 +73,7 @@ func (s *spreadConsumer) joinPlacement(
 	mb := newMember(share, t, s.consumerGroup, &opts, s.slots, newInbox())
 	mb.placementInfo = memberPlacementInfo{
 		placementPartitionBase: slot.placementPartitionBase, consumerID: s.consumerID, startAtOldest: fromOldest,
+		settingsMayBeStale: s.isOpen.Load() || !bytes.Equal(opts.GroupSettings, s.opts.GroupSettings),
 	}
 	mb.placementInfo.isForeignDeadLetterPlacement = s.client.isForeignDeadLetterPlacement(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {

@@ -79,6 +79,9 @@ type memberPlacementInfo struct {
 	consumerID                   uint64
 	startAtOldest                bool // the first SUB starts at the oldest message, whatever ConsumerOptions.Start says
 	isForeignDeadLetterPlacement bool // the result of Client.isForeignDeadLetterPlacement
+	// settingsMayBeStale says that the group may have changed since the member's settings were right. They were read
+	// from another share, or the Consumer is already running.
+	settingsMayBeStale bool
 }
 
 func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *messageSlots, inbox *inbox) *member {

@@ -11,10 +11,10 @@ import (
 // idleLanesPollInterval is how often a member whose group has become a work queue checks for running handlers.
 const idleLanesPollInterval = 10 * time.Millisecond
 
-// trySwitchToShared prepares the member to subscribe to a shared group, and reports whether it should. A member that
-// has joined with settings of its own does not switch: its group was declared, so it must have been replaced.
+// trySwitchToShared prepares the member to subscribe to a shared group, and reports whether it should. The settings
+// with which the member has joined do not matter: it follows a change of kind like any other change of its group.
 func (mb *member) trySwitchToShared(ctx context.Context) bool {
-	if mb.status().inSharedGroup || (mb.hasJoined() && len(mb.opts.GroupSettings) > 0) {
+	if mb.status().inSharedGroup {
 		return false
 	}
 	if mb.hasJoined() {

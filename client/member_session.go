@@ -88,8 +88,7 @@ func (mb *member) subscribe(ctx context.Context, l *link.Conn) error {
 				mb.abandonMembership() // the broker has already removed the member, so join as a new one
 				continue
 			}
-			if m.Flags&protocol.SubFlagSettings != 0 && mb.hasJoined() &&
-				errors.Is(err, protocol.CodeGroupExistsMismatch) {
+			if m.Flags&protocol.SubFlagSettings != 0 && mb.acceptsCurrentSettings(err) {
 				mb.log.Warn("the group's settings have changed; rejoining with its current settings",
 					"refusal", err)
 				settings = nil
@@ -121,6 +120,15 @@ func (mb *member) subscribe(ctx context.Context, l *link.Conn) error {
 		mb.credit.sendPullIfNeeded() // after a rejoin there is something to pull at once
 		return nil
 	}
+}
+
+// acceptsCurrentSettings reports whether a SUB that was refused for its settings is to be repeated without them. A
+// first SUB with invalid settings never is, because it could create the group with the defaults.
+func (mb *member) acceptsCurrentSettings(refusal error) bool {
+	if !errors.Is(refusal, protocol.CodeGroupExistsMismatch) {
+		return false
+	}
+	return mb.hasJoined() || (mb.placementInfo.settingsMayBeStale && !errors.Is(refusal, ErrInvalidGroupSettings))
 }
 
 // hasJoined reports whether a SUB of this member was accepted before.

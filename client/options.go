@@ -222,7 +222,7 @@ type ConsumerOptions struct {
 	Pull bool
 	// GroupSettings is a JSON object of settings for a new group, such as {"retry":"rocketmq"} or a marshaled
 	// admin.GroupSettings. Joining an existing group with other settings fails with ErrGroupExistsMismatch. If it is
-	// empty, the consumer accepts the group as it is.
+	// empty, the consumer accepts the group as it is. A running consumer follows later changes, also into a work queue.
 	GroupSettings []byte
 	// Broadcast delivers every partition to every member of the group. Each member has its own position, which begins
 	// at Start and survives lost connections and broker restarts for as long as the membership lasts. A failed message

@@ -52,6 +52,30 @@ func TestImplicit_BusyWorkersFollowIntoAQueueAndRepeatNothing(t *testing.T) {
 	}
 }
 
+func TestImplicit_AWorkerThatAskedForTheDefaultsFollowsIntoAQueue(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		settings string
+		convert  bool
+	}{
+		"none named": {settings: `{}`},
+		"one named":  {settings: `{"ordered":false}`, convert: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newStage(t, 1, "")
+			var handled tally
+			k := s.consume(s.dial(), client.ConsumerOptions{GroupSettings: []byte(c.settings)}, handled.handle)
+			queue := client.GroupOptions{Shared: true, Ordered: true, Convert: c.convert}
+			_, err := s.c.DeclareGroup(site.Context(t), topic, group, queue)
+			s.must(err)
+			s.publishTagged(5)
+			await.True(t, "all jobs are acknowledged", func() bool { return k.Err() != nil || s.state().Acknowledged == 5 })
+			s.must(k.Err())
+		})
+	}
+}
+
 func TestImplicit_ASubscriptionDeclaresNothingThatDropsMessages(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, 1, "")
