@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"io"
 	"strings"
 	"unicode/utf8"
 
@@ -30,7 +28,8 @@ func hashPasswordCommand(inv *invocation.Invocation) *cobra.Command {
 		Long: `Print the SCRAM verifier of a Kafka client's password, for a user's "scram" list in the broker's
 auth_file. Each run uses a new random salt, so copy one result to all nodes.
 
-The password is the first line of standard input. On a terminal, the command asks for it.
+The password is the first line of standard input, after any # comment lines. On a terminal, the command
+asks for it.
 
 Columns: verifier.`,
 		Example: `  mortarmq hash-password < password.txt`,
@@ -54,8 +53,6 @@ Columns: verifier.`,
 			return exit.Usagef("the password is not one line of UTF-8 text: save it as UTF-8")
 		case strings.TrimSpace(password) != password:
 			inv.Note("warning: the white space around the password is part of it")
-		case strings.HasPrefix(password, "#"):
-			inv.Note("warning: the first line looks like a comment but is taken as the password")
 		}
 		verifier, err := access.HashPassword(strings.ToUpper(*mechanism), password)
 		if err != nil {
@@ -70,8 +67,8 @@ func readPassword(ctx context.Context, inv *invocation.Invocation) (string, erro
 	if inv.Interactive() {
 		return inv.AskSecret(ctx, "password (input is hidden): ")
 	}
-	line, err := textio.TextLines(inv.Stdin, maxPasswordBytes).Next()
-	if err != nil && !errors.Is(err, io.EOF) {
+	line, err := textio.TextLines(inv.Stdin, maxPasswordBytes).FirstSecret()
+	if err != nil {
 		return "", invocation.InputError(err)
 	}
 	return string(line), nil

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -28,7 +26,7 @@ func hashTokenCommand(inv *invocation.Invocation) *cobra.Command {
 		Long: `Print the SHA-256 digest of a token, for the broker's auth_file or auth_token_digests.
 
 Without an argument, the token is the first line of standard input, which keeps it out of the process
-list. A byte order mark and surrounding white space are not part of that token.
+list. A byte order mark, surrounding white space and # comment lines are skipped.
 
 Columns: sha256.`,
 		Example: `  mortarmq hash-token < token.txt`,
@@ -64,16 +62,12 @@ Columns: sha256.`,
 
 // firstLineToken reads a token from the first line of standard input, as it is read from a token file. It may be binary.
 func firstLineToken(inv *invocation.Invocation) (string, error) {
-	line, err := textio.RawLines(textio.NewReader(inv.Stdin), invocation.MaxTokenLen+len("\r")).Next()
-	if err != nil && !errors.Is(err, io.EOF) {
+	line, err := textio.RawLines(textio.NewReader(inv.Stdin), invocation.MaxTokenLen+len("\r")).FirstSecret()
+	if err != nil {
 		return "", invocation.InputError(err)
 	}
-	token := strings.TrimSpace(string(line))
-	switch {
-	case !textio.IsText(line):
+	if !textio.IsText(line) {
 		inv.Note("warning: the input is not UTF-8 text and is hashed byte for byte; if it is text, save it as UTF-8")
-	case strings.HasPrefix(token, "#"):
-		inv.Note("warning: the first line looks like a comment but is hashed as the token")
 	}
-	return token, nil
+	return strings.TrimSpace(string(line)), nil
 }

@@ -95,7 +95,7 @@ func TestToken_UntidyFilesGiveTheSameTokenEverywhere(t *testing.T) {
 		return mortarmq(t, "", "topics", "create", "t", "--server", startTopicBroker(t, accepted).addr, "--token-file", file)
 	}
 	digest := mortarmq(t, "", "hash-token", "secret").stdout
-	for _, content := range []string{"secret", "\uFEFFsecret\n", "secret\n# team a\n", " secret \r\n", utf16File("secret\r\n")} {
+	for _, content := range []string{"secret", "\uFEFFsecret\n", "secret\n# team a\n", "\n# team a\nsecret\n", " secret \r\n", utf16File("secret\r\n")} {
 		create("secret", writeFile(t, "token", content)).says(t, exit.OK, "")
 		mortarmq(t, content, "hash-token").want(t, exit.OK, digest)
 	}

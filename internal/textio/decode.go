@@ -56,7 +56,7 @@ func Decode(raw []byte) ([]byte, error) {
 func DecodeSecret(raw []byte) (string, error) {
 	text, err := io.ReadAll(NewReader(bytes.NewReader(raw)))
 	lines := slices.DeleteFunc(slices.Collect(bytes.Lines(text)), func(line []byte) bool {
-		return Blank(line) || bytes.TrimSpace(line)[0] == '#'
+		return Blank(line) || isComment(line)
 	})
 	if len(lines) == 1 && IsText(text) {
 		text = lines[0]

@@ -89,3 +89,27 @@ func (l *Lines) read() ([]byte, error) {
 		return l.long, nil
 	}
 }
+
+// FirstSecret returns the first line that is neither blank nor a comment. As for DecodeSecret, a line that stands alone
+// is the secret even if it starts with "#". The result is empty if there is no such line.
+func (l *Lines) FirstSecret() ([]byte, error) {
+	var comment []byte
+	for comments := 0; ; {
+		line, err := l.Next()
+		switch {
+		case errors.Is(err, io.EOF) && comments == 1:
+			return comment, nil
+		case errors.Is(err, io.EOF):
+			return nil, nil
+		case err != nil:
+			return nil, err
+		case isComment(line):
+			comment = bytes.Clone(line)
+			comments++
+		case !Blank(line):
+			return line, nil
+		}
+	}
+}
+
+func isComment(line []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(line), []byte("#")) }

@@ -130,3 +130,13 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestFirstSecret_SkipsCommentsUnlessOneStandsAlone(t *testing.T) {
+	for input, want := range map[string]string{
+		"": "", "a\nb\n": "a", "\n# note\na\n": "a", "#a\n\n": "#a", "# one\n# two\n": "",
+	} {
+		if got, err := RawLines(strings.NewReader(input), 20).FirstSecret(); string(got) != want || err != nil {
+			t.Errorf("%q: %q, %v", input, got, err)
+		}
+	}
+}
