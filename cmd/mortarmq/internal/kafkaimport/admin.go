@@ -24,8 +24,6 @@ type topicStatus struct {
 	importwire.Status
 	// unstarted is set while the copy has unstartedConfig.
 	unstarted bool
-	// sparse is set if the broker takes batches with holes.
-	sparse bool
 	// err is set if the topic may not be described.
 	err error
 }
@@ -53,7 +51,6 @@ func (c *cluster) statuses(ctx context.Context, node int32, names []string) (map
 				return nil, err
 			}
 			found := topicStatus{Status: status}
-			_, found.sparse = importwire.FindTag(&r.UnknownTags, importwire.SparseTag)
 			if r.ErrorCode != kerr.UnknownTopicOrPartition.Code && r.ErrorCode != kerr.InvalidTopicException.Code {
 				found.err = c.check(r.ErrorCode, r.ErrorMessage, "describe topic %s", r.ResourceName)
 			}

@@ -33,8 +33,6 @@ type appender struct {
 	produce func(context.Context, []entry) ([]kmsg.ProduceResponseTopicPartition, error)
 	// stored is called for each entry that the broker has confirmed.
 	stored func(*entry)
-	// sparse is set if the broker takes batches with holes.
-	sparse bool
 
 	queue []entry
 	bytes int
@@ -43,7 +41,7 @@ type appender struct {
 // add queues entries that cover exactly the offsets of f.
 func (a *appender) add(ctx context.Context, f fetched) error {
 	out := a.placerAt(ctx, f.partition, f.from)
-	s := shape{offsets: batch.MaxCount, sparse: a.sparse}
+	s := shape{offsets: batch.MaxCount, sparse: true}
 	for _, b := range f.batches {
 		var err error
 		// Encoding a batch with LogAppendTime again puts that time in each message, where the broker keeps it exactly.

@@ -23,13 +23,13 @@ const gapRecordLen, storedHeadersLen = 62, 94
 type modelLog struct {
 	end, maxCount int64
 	messages      []message
-	// sparse allows holes, and bytes is the size of the stored records.
-	sparse bool
-	bytes  int
+	// dense refuses holes, and bytes is the size of the stored records.
+	dense bool
+	bytes int
 }
 
 func (l *modelLog) takes(b rawBatch) bool {
-	return b.count() <= l.maxCount && b.intact() && (b.storable() || (l.sparse && b.last()-b.first() < batch.MaxCount))
+	return b.count() <= l.maxCount && b.intact() && (b.storable() || (!l.dense && b.last()-b.first() < batch.MaxCount))
 }
 
 func (l *modelLog) produce(_ context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {
@@ -59,7 +59,7 @@ func (l *modelLog) copyFrom(ctx context.Context, response []byte) error {
 	if err := f.addCommitted(response, nil); err != nil {
 		return err
 	}
-	a := &appender{produce: l.produce, stored: func(*entry) {}, sparse: l.sparse}
+	a := &appender{produce: l.produce, stored: func(*entry) {}}
 	if err := a.add(ctx, f); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func TestAppender_StoresACompactedTopicInTwiceKafkasBytes(t *testing.T) {
 	for codec := range int16(batch.Zstd + 1) {
 		for _, size := range []int{1, 5, 300} {
 			response, want := compactedSource(codec, size, 3)
-			log := &modelLog{maxCount: batch.MaxCount, sparse: true}
+			log := &modelLog{maxCount: batch.MaxCount}
 			err := log.copyFrom(t.Context(), response)
 			if err != nil || !slices.EqualFunc(log.messages, want, sameMessage) || log.bytes > 2*len(response) {
 				t.Errorf("codec %d, batches of %d: %d of %d messages in %d bytes, where Kafka has %d: %v",
@@ -134,9 +134,9 @@ func TestAppender_StoresACompactedTopicInTwiceKafkasBytes(t *testing.T) {
 
 func TestAppender_SplitsBatchesWhoseHolesTheBrokerDoesNotTake(t *testing.T) {
 	for name, log := range map[string]*modelLog{
-		"an earlier feature level": {maxCount: 10},
-		"too many offsets":         {maxCount: 10, sparse: true},
-		"a refused batch":          {maxCount: 1, sparse: true},
+		"0.9.0 before finalizing": {maxCount: 10, dense: true},
+		"too many offsets":        {maxCount: 10},
+		"a refused batch":         {maxCount: 1},
 	} {
 		response, want := compactedSource(0, 10, batch.MaxCount/3)
 		log.end = want[1].offset + 1 // it resumes in a hole

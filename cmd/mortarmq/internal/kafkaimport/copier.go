@@ -415,7 +415,6 @@ func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
 
 func (c *copier) newAppender(s *survey) *appender {
 	return &appender{
-		sparse: s.sparse,
 		stored: c.progress.stored,
 		produce: func(ctx context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {
 			return c.mortar.produceEntries(ctx, s.mortar.controller, entries)

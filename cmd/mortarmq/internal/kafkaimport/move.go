@@ -104,8 +104,6 @@ type survey struct {
 	refused   refusals
 	// unavailable is set if some topic cannot be read at present.
 	unavailable error
-	// sparse is set if MortarMQ takes batches with holes.
-	sparse bool
 }
 
 // wholeSurvey is survey for a command that waits for unavailable topics.
@@ -148,7 +146,6 @@ func (m *move) survey(ctx context.Context) (s *survey, err error) {
 		}
 		s.topics = append(s.topics, t)
 		s.states[t.name], s.unstarted[t.name] = status.State, status.unstarted
-		s.sparse = status.sparse
 	}
 	return s, nil
 }
