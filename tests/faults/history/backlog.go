@@ -76,11 +76,9 @@ func (r *run) sendBacklogs(ctx context.Context) error {
 }
 
 // configureBacklog gives a broker segments that are large enough for file ranges, and a tail that the backlog exceeds.
-func configureBacklog(config map[string]any, programs *Programs) {
+func configureBacklog(config map[string]any) {
 	config["segment_max_bytes"], config["tail_bytes"] = "256KiB", "1MiB"
-	if programs.commit == "" { // earlier brokers refuse the setting
-		config["kafka_sendfile"] = true
-	}
+	config["kafka_sendfile"] = true
 }
 
 // readBacklog is startLate for a plan with a backlog. An election or an eviction from the page cache can undo the

@@ -72,16 +72,14 @@ func compact(ctx context.Context, r *run, _ *step) error {
 // readSurvivors is startLate for a plan with such groups.
 func (r *run) readSurvivors(ctx context.Context) error {
 	err := r.within(ctx, func(ctx context.Context) error {
-		if r.site.programs.commit == "" { // earlier brokers remove nothing
-			if err := retry(ctx, "a compaction pass", func() error {
-				_ = ctxtime.Sleep(ctx, settlePause) // it takes seconds, and metrics are costly
-				if err := r.compacted(); err != nil {
-					return err
-				}
-				return r.countSparse(ctx)
-			}); err != nil {
+		if err := retry(ctx, "a compaction pass", func() error {
+			_ = ctxtime.Sleep(ctx, settlePause) // it takes seconds, and metrics are costly
+			if err := r.compacted(); err != nil {
 				return err
 			}
+			return r.countSparse(ctx)
+		}); err != nil {
+			return err
 		}
 		if err := r.killLeaders(ctx, "kill the leader after a compaction"); err != nil {
 			return err

@@ -55,7 +55,7 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 		"lease_ms": 800, "quorum_timeout_ms": nil,
 	}
 	if p.backlog {
-		configureBacklog(config, programs)
+		configureBacklog(config)
 	}
 	if p.offloads() {
 		config["follower_offload_bytes"] = 1

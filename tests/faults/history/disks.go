@@ -130,7 +130,7 @@ var (
 func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector, e event) *fault {
 	return &fault{
 		name: name, disk: true, tolerated: true, longer: f.longer,
-		weight: func(p *Plan) int { return when(!p.released, weight(p)) },
+		weight: weight,
 		inject: func(ctx context.Context, r *run, s *step, hold func()) error {
 			if err := r.site.awaitLeaders(ctx); err != nil { // e names the node's role, which must be current
 				return err

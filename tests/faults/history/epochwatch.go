@@ -35,7 +35,7 @@ type nodeProbe struct {
 
 // watchesEpochs reports whether Kafka clients see the topic, and all brokers are meant to keep the rule.
 func (p *Plan) watchesEpochs() bool {
-	return !p.released && p.mixedWith == "" && (!p.spread() || p.kafkaHome != nil)
+	return p.mixedWith == "" && (!p.spread() || p.kafkaHome != nil)
 }
 
 // watchEpochs starts to poll. The caller must close the result, also after an error.

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"flag"
 	"reflect"
 	"slices"
 	"sync"
@@ -9,8 +8,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
-
-var commit = flag.String("commit", "", "test the programs and clients of this commit instead of the working tree")
 
 // built are the programs that all tests share.
 var built struct {
@@ -27,7 +24,7 @@ func TestMain(m *testing.M) {
 }
 
 func sharedPrograms(t *testing.T) *Programs {
-	built.once.Do(func() { built.programs, built.err = Build(t.Context(), *commit) })
+	built.once.Do(func() { built.programs, built.err = Build(t.Context()) })
 	if built.err != nil {
 		t.Fatal(built.err)
 	}
@@ -52,17 +49,17 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	if !slices.Contains(events, secondaryJobs) {
 		plan.dropKafkaHome()
 	}
-	if slices.Contains(events, leaderStalls) && *commit == "" {
+	if slices.Contains(events, leaderStalls) {
 		plan.AddStalls()
 	}
-	if slices.Contains(events, olderNodes) && *commit == "" {
+	if slices.Contains(events, olderNodes) {
 		testsize.Invasive(t)
 		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", oldestPeerRelease); err != nil {
 			t.Skipf("release %s is not in this tree's git history", oldestPeerRelease)
 		}
 		plan.MixWith(oldestPeerRelease)
 	}
-	plan.require(when(*commit == "", events))
+	plan.require(events)
 	r, err := programs.Run(t.Context(), plan, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +75,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 		events = append(slices.Clone(events), securedPorts)
 	}
 	for _, e := range events {
-		if r.tally[e] == 0 && *commit == "" {
+		if r.tally[e] == 0 {
 			t.Errorf("the run had no %s:\n%s", e, r.Plan)
 		}
 	}

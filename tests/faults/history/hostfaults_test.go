@@ -27,9 +27,6 @@ func TestHistory_AWrongClockAStalledLogAndAHandshakeStormCostNothing(t *testing.
 func TestBuild_OnlyATestBrokerHasTheHooks(t *testing.T) {
 	t.Parallel()
 	programs := sharedPrograms(t)
-	if programs.commit != "" {
-		t.Skip("the hook is built from the working tree")
-	}
 	if err := programs.buildShiftableBroker(t.Context()); err != nil {
 		t.Fatal(err)
 	}

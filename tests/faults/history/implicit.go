@@ -7,7 +7,7 @@ const declaredLate event = "work queues that began as partitioned groups"
 // declaresLate reports whether a step that creates g first does so without settings, as a worker would that came
 // before the declaration. A restore could go back to between the two requests.
 func (p *Plan) declaresLate(g *groupPlan) bool {
-	return g.midway && g.kind == sharedGroup && !p.released && p.mixedWith == "" &&
+	return g.midway && g.kind == sharedGroup && p.mixedWith == "" &&
 		!p.suffers("restore an older backup")
 }
 

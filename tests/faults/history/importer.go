@@ -46,8 +46,7 @@ func newImportRun(r *run) *importRun {
 	if !r.plan.imports {
 		return nil
 	}
-	sparse := r.site.programs.commit == "" // earlier brokers refuse such batches
-	return &importRun{run: r, source: newImportSource(r.plan.Seed, sparse), cancel: func() {}}
+	return &importRun{run: r, source: newImportSource(r.plan.Seed), cancel: func() {}}
 }
 
 // start creates the topic, and starts the clients.

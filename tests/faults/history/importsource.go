@@ -37,8 +37,6 @@ type sourcePartition struct {
 	entries  []sourceEntry
 	messages []check.Entry
 	end      int64
-	// sparse makes a hole of the second offset of each batch that covers four.
-	sparse bool
 }
 
 // sourceEntry is a batch, or a gap that fits one entry.
@@ -47,12 +45,11 @@ type sourceEntry struct {
 	batch []byte
 }
 
-func newImportSource(seed uint64, sparse bool) *importSource {
+func newImportSource(seed uint64) *importSource {
 	s := new(importSource)
 	for i := range s.partitions {
 		p := &s.partitions[i]
 		p.dice, p.index = dice{rand.New(rand.NewPCG(seed, importDice+1+uint64(i)))}, i
-		p.sparse = sparse
 		p.addGap(oneOf[int64](p.dice, 0, 37, 1<<32))
 		p.growTo(firstSourceEntries)
 	}
@@ -102,7 +99,7 @@ func (p *sourcePartition) addBatch(count int) {
 		FirstTimestamp: sourceTimeMs, MaxTimestamp: sourceTimeMs,
 	}
 	for i := range count {
-		if p.sparse && count == 4 && i == 1 {
+		if count == 4 && i == 1 { // a hole
 			b.NumRecords--
 			continue
 		}

@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"os"
+	"path/filepath"
 )
 
 // MixWith runs the broker of an earlier commit on one or two nodes of each cluster. That commit must be release
@@ -41,6 +42,16 @@ func (p *Programs) buildOlderBroker(ctx context.Context, commit string) error {
 		return err
 	}
 	_, err = output(ctx, tree, "go", "build", "-buildvcs=false", "-o", p.olderBroker(commit), "./cmd/mortard")
+	return err
+}
+
+// extract writes the files of a commit to the directory tree.
+func (p *Programs) extract(ctx context.Context, commit, tree string) error {
+	archive := filepath.Join(p.dir, "tree.tar")
+	if _, err := output(ctx, p.root, "git", "archive", "-o", archive, "--end-of-options", commit); err != nil {
+		return err
+	}
+	_, err := output(ctx, tree, "tar", "-xf", archive)
 	return err
 }
 

@@ -30,8 +30,6 @@ type Plan struct {
 	Seed uint64
 	// Basic plans need nothing but Go: no external drivers, and no etcd.
 	Basic bool
-	// released plans leave out what 9e03f8e lacks.
-	released bool
 	// production plans have TLS on every port, users with grants, and several shards. With leafOnly, the certificate
 	// files do not include the CA.
 	production, leafOnly bool
@@ -162,26 +160,23 @@ func filter[T any](list []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(v T) bool { return !keep(v) })
 }
 
-// NewPlan returns the plan of a seed for the working tree.
-func NewPlan(seed uint64, basic bool) *Plan { return newPlan(seed, basic, false) }
-
-// NewPlan returns the plan of a seed for these programs. For an earlier commit it leaves out what 9e03f8e lacks, and
-// it leaves out disk faults if this machine cannot inject them.
+// NewPlan returns the plan of a seed without the disk faults that this machine cannot inject.
 func (p *Programs) NewPlan(seed uint64, basic bool) *Plan {
-	plan := newPlan(seed, basic, p.commit != "")
+	plan := NewPlan(seed, basic)
 	plan.dropUnsupportedFaults()
 	return plan
 }
 
-func newPlan(seed uint64, basic, released bool) *Plan {
+// NewPlan returns the plan of a seed.
+func NewPlan(seed uint64, basic bool) *Plan {
 	d := newDice(seed)
-	p := &Plan{Seed: seed, Basic: basic, released: released, topology: topologies[seed%uint64(len(topologies))]}
+	p := &Plan{Seed: seed, Basic: basic, topology: topologies[seed%uint64(len(topologies))]}
 	if basic {
 		p.replicaGroups = 1
 	}
 	p.shards, p.partitions = oneOf(d, 1, 1, 2), p.replicaGroups*d.between(1, 4/p.replicaGroups)
 	// This is not left to chance, so that it holds for at least half of any range of two or more seeds.
-	p.production = seed%3 != 0 && !released
+	p.production = seed%3 != 0
 	if p.production {
 		p.shards, p.leafOnly = oneOf(d, 2, 2, 3), d.chance(50)
 	}
@@ -203,9 +198,6 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addTraffic(d)
 	p.addBacklog(d)
 	p.addSurvivorGroups(d)
-	if released {
-		return p
-	}
 	p.addQueueFeatures(d)
 	p.addRocketMQ(d)
 	p.addOperations(d)
@@ -299,9 +291,9 @@ func (p *Plan) addBlockingJobs(d dice) {
 		if g.kind == sharedGroup && len(g.workers) > 1 && !p.spread() && d.chance(60) { // each share gives credit
 			g.special[messageID(p.producers[0].name, d.between(1, 20))] = hogs
 		}
-		percent := when(g.kind == sharedGroup, 60) + when(g.kind == plainGroup && !p.released, 20)
+		percent := when(g.kind == sharedGroup, 60) + when(g.kind == plainGroup, 20)
 		if g.has(hogs) { // see workerFault
-			percent = when(!g.leasesRemotely() && !p.released, 40)
+			percent = when(!g.leasesRemotely(), 40)
 		}
 		if d.chance(percent) {
 			g.special[messageID(p.producers[0].name, d.between(1, 20))] = crashes
@@ -335,7 +327,7 @@ func (p *Plan) addStep(d dice) {
 		s.victims = oneOf(d, s.fault.victims(p)...)
 	}
 	// Operations and resizes fill most of the remaining steps.
-	if !s.fault.alone && d.chance(40*p.replicaGroups+when(p.released, 15)) {
+	if !s.fault.alone && d.chance(40*p.replicaGroups) {
 		s.change = weighted(d, changes, func(c *change) int { return c.weight(p) })
 		if s.change.plan != nil {
 			s.change.plan(p, d, s)

@@ -72,11 +72,3 @@ func TestPlan_CIRequiresEveryDiskFaultAndOperationToHit(t *testing.T) {
 		}
 	}
 }
-
-func TestPlan_ThoseForAnEarlierCommitHaveNoLaterFeature(t *testing.T) {
-	for seed := range uint64(100) {
-		if p := newPlan(seed, false, true); p.production || p.has(compaction) || p.has(redrive) || p.has(rotation) {
-			t.Fatalf("seed %d:\n%s", seed, p)
-		}
-	}
-}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"debug/buildinfo"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -29,16 +28,14 @@ type Programs struct {
 	// Plans that need a test hook run shiftableBroker instead, which then has the race detector too.
 	Broker string
 
-	root, commit, dir string
-	tree              string // the source of the programs: root, or a copy of the commit
-	compiling         sync.Mutex
+	root, dir string
+	compiling sync.Mutex
 }
 
-// Build builds the programs and client libraries of a commit in git's history, or of the working tree if commit is
-// empty. For the working tree it takes the programs in the directory that harness.BinariesVariable names, if that is
-// set. The caller closes the result.
-func Build(ctx context.Context, commit string) (p *Programs, err error) {
-	p = &Programs{commit: commit}
+// Build builds the programs and client libraries of the working tree. It takes the programs in the directory that
+// harness.BinariesVariable names, if that is set. The caller closes the result.
+func Build(ctx context.Context) (p *Programs, err error) {
+	p = new(Programs)
 	p.root, err = harness.RepoRoot()
 	if err != nil {
 		return nil, err
@@ -55,19 +52,9 @@ func Build(ctx context.Context, commit string) (p *Programs, err error) {
 	return p, nil
 }
 
-func (p *Programs) build(ctx context.Context) (err error) {
-	tree, built := p.root, os.Getenv(harness.BinariesVariable)
-	if p.commit != "" {
-		if tree, err = p.checkOut(ctx); err != nil {
-			return err
-		}
-		built = filepath.Join(tree, "bin") // kept, so that the next run need not link again
-		if _, err := output(ctx, tree, "go", "build", "-buildvcs=false", "-o", built+"/", "./cmd/..."); err != nil {
-			return err
-		}
-	}
-	p.tree = tree
-	copies := map[string]string{"client.mjs": filepath.Join(tree, "client", "web", "mortarmq.js")}
+func (p *Programs) build(ctx context.Context) error {
+	built := os.Getenv(harness.BinariesVariable)
+	copies := map[string]string{"client.mjs": filepath.Join(p.root, "client", "web", "mortarmq.js")}
 	args := []string{"build", "-buildvcs=false", "-o", p.dir + "/", goDriverPackage}
 	for _, program := range []string{"mortard", "mortarmq", "mortarctl"} {
 		if _, err := os.Stat(filepath.Join(built, program)); built != "" && err == nil {
@@ -85,11 +72,11 @@ func (p *Programs) build(ctx context.Context) (err error) {
 	}
 	for name, from := range copies {
 		// A file that this process had open for writing could not be executed while another fork still holds it.
-		if _, err := output(ctx, tree, "cp", from, p.path(name)); err != nil {
+		if _, err := output(ctx, p.root, "cp", from, p.path(name)); err != nil {
 			return err
 		}
 	}
-	_, err = output(ctx, tree, "go", args...)
+	_, err = output(ctx, p.root, "go", args...)
 	return err
 }
 
@@ -101,7 +88,7 @@ func (p *Programs) buildShiftableBroker(ctx context.Context) error {
 		return nil
 	}
 	// The flag -tags replaces the tags in GOFLAGS, which choose the disk backend.
-	tags, err := output(ctx, p.tree, "go", "list", "-f", `{{join context.BuildTags ","}}`, "./cmd/mortard")
+	tags, err := output(ctx, p.root, "go", "list", "-f", `{{join context.BuildTags ","}}`, "./cmd/mortard")
 	if err != nil {
 		return err
 	}
@@ -112,50 +99,11 @@ func (p *Programs) buildShiftableBroker(ctx context.Context) error {
 	if err == nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		args = slices.Concat([]string{"CGO_ENABLED=1"}, args, []string{"-race"})
 	}
-	_, err = output(ctx, p.tree, "env", append(args, "./cmd/mortard")...)
+	_, err = output(ctx, p.root, "env", append(args, "./cmd/mortard")...)
 	return err
 }
 
-// checkOut returns a cached copy of the commit's tree, with the working tree's Go driver in it.
-func (p *Programs) checkOut(ctx context.Context) (string, error) {
-	hash, err := output(ctx, p.root, "git", "rev-parse", "--verify", "--end-of-options", p.commit+"^{commit}")
-	if err != nil {
-		return "", err
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return "", err
-	}
-	hash = strings.TrimSpace(hash)
-	tree := filepath.Join(cache, "mortarmq-history", hash)
-	driver := filepath.Join(tree, goDriverPackage)
-	if err := os.MkdirAll(tree, 0o750); err != nil {
-		return "", err
-	}
-	if err := p.extract(ctx, hash, tree); err != nil {
-		return "", err
-	}
-	err = errors.Join(os.RemoveAll(driver), os.CopyFS(driver, os.DirFS(filepath.Join(p.root, goDriverPackage))))
-	if _, missing := os.Stat(filepath.Join(tree, "client", "batch.go")); err == nil && missing != nil {
-		err = os.Remove(filepath.Join(driver, "batches.go")) // that client has no SendBatch and RunBatch
-	}
-	for _, file := range []string{"rocketmq.go", "kafkagroups.go"} { // see Programs.NewPlan
-		err = errors.Join(err, os.Remove(filepath.Join(driver, file)))
-	}
-	return tree, err
-}
-
-// extract writes the files of a commit to the directory tree.
-func (p *Programs) extract(ctx context.Context, commit, tree string) error {
-	archive := filepath.Join(p.dir, "tree.tar")
-	if _, err := output(ctx, p.root, "git", "archive", "-o", archive, "--end-of-options", commit); err != nil {
-		return err
-	}
-	_, err := output(ctx, tree, "tar", "-xf", archive)
-	return err
-}
-
-// Close removes what Build made, except the cached tree of a commit.
+// Close removes what Build made.
 func (p *Programs) Close() { _ = os.RemoveAll(p.dir) }
 
 func (p *Programs) path(program string) string { return filepath.Join(p.dir, program) }

@@ -126,7 +126,7 @@ func purge(request func(*admin, context.Context, check.Position) error) func(con
 
 // readEarliest records the earliest offset of each partition of the final log.
 func (a *auditor) readEarliest(ctx context.Context) error {
-	if a.plan.spread() || a.plan.released {
+	if a.plan.spread() {
 		return nil
 	}
 	const earliestTimestamp = -2

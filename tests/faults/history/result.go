@@ -31,10 +31,10 @@ type Result struct {
 	// Dir has the logs, the data and the history of a run with violations.
 	Dir string
 
-	tally          tally
-	excuses        check.Excuses
-	planted        plant.Counts
-	commit, totals string
+	tally   tally
+	excuses check.Excuses
+	planted plant.Counts
+	totals  string
 }
 
 // Run carries out a plan and checks its history. patience may be 0 for DefaultPatience. An error says that there is no
@@ -45,7 +45,7 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 			return nil, err
 		}
 	}
-	if plan.shiftsAClock() || p.needsTinyHook(plan) {
+	if plan.shiftsAClock() || plan.needsTinyHook() {
 		if err := p.buildShiftableBroker(ctx); err != nil {
 			return nil, err
 		}
@@ -65,7 +65,7 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	h := &rec.history
-	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
+	r := &Result{Plan: plan, Violations: h.Incidents, totals: totals(h, time.Since(began))}
 	if complete {
 		r.tally = newTally(plan, rec)
 		r.Violations, r.excuses = check.Explain(h)
@@ -126,8 +126,8 @@ func (r *Result) describeFailure(b *strings.Builder) {
 			fmt.Fprintf(b, "- %s\n", v)
 		}
 	}
-	fmt.Fprintf(b, "violations: %v\nlogs: %s\nreplay: go run ./tests/faults/history/cmd/history --repeat 5%s%s%s%s%s %d",
+	fmt.Fprintf(b, "violations: %v\nlogs: %s\nreplay: go run ./tests/faults/history/cmd/history --repeat 5%s%s%s%s %d",
 		counts, r.Dir, when(r.Plan.Basic, " --basic"), when(r.Plan.droppedHostFaults, " --no-host-faults"),
 		when(r.Plan.stalls, " --stalls"), when(r.Plan.mixedWith != "", " --mix-with "+r.Plan.mixedWith),
-		when(r.commit != "", " --commit "+r.commit), r.Plan.Seed)
+		r.Plan.Seed)
 }

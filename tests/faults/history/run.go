@@ -310,7 +310,7 @@ func (r *run) step(ctx context.Context, s *step, wave int) error {
 		err = r.site.awaitLeaders(ctx)
 	}
 	if d := (check.Disturbance{What: s.fault.name, From: from}); !s.fault.harmless {
-		d.Attempts, d.Planned = when(!s.fault.free || r.plan.released, 1), s.fault == plannedTransfer
+		d.Attempts, d.Planned = when(!s.fault.free, 1), s.fault == plannedTransfer
 		switch {
 		case s.victims != nil:
 			d.Group = s.victims.name

@@ -18,10 +18,7 @@ func (s *step) shardsAfter(shards int) int {
 // restore replaces the data of a step's replica group, which has been killed, and may add shards to it.
 func (r *run) restore(ctx context.Context, s *step, backup string) error {
 	g := r.site.groups[s.replicaGroup]
-	shards := g.shards
-	if !r.plan.released { // a release's command line may lack the flag
-		shards = s.shardsAfter(shards)
-	}
+	shards := s.shardsAfter(g.shards)
 	r.count(shardsSplit, when(shards > g.shards, 1))
 	return r.site.restore(ctx, g, backup, shards)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"path/filepath"
 )
 
 // A broker that is built with clockTag lowers its thresholds if these variables are set.
@@ -14,22 +13,12 @@ const (
 	tinyBudgetsVariable = "MORTARMQ_TEST_TINY_BUDGETS"
 )
 
-// needsTinyHook reports whether the plan lowers thresholds, and only shiftableBroker can do that. In commits from
-// before the hook, the normal build obeys those of the variables that existed then.
-func (p *Programs) needsTinyHook(plan *Plan) bool {
-	if !plan.writesOnce() && !plan.pagesAborts() {
-		return false
-	}
-	if p.commit == "" {
-		return true
-	}
-	_, err := os.Stat(filepath.Join(p.tree, "cmd", "mortard", "internal", "config", "tiny_on.go"))
-	return err == nil
-}
+// needsTinyHook reports whether the plan lowers thresholds, which only shiftableBroker can do.
+func (p *Plan) needsTinyHook() bool { return p.writesOnce() || p.pagesAborts() }
 
 // brokerFor returns the path of the plan's broker. It fails rather than return one that would ignore the variables.
 func (p *Programs) brokerFor(plan *Plan) (string, error) {
-	if !p.needsTinyHook(plan) {
+	if !plan.needsTinyHook() {
 		return p.Broker, nil
 	}
 	path := p.path(shiftableBroker)

@@ -59,7 +59,7 @@ func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
 			Name: g.name, Checker: g.kind == checkerGroup,
 			Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup, Gateway: g.gateway(),
 			OffsetsHome: p.offsetsHome(g),
-			Credit:      when(ss.site.programs.commit == "", g.credit(p.nodes)), // earlier clients prefetch more
+			Credit:      g.credit(p.nodes),
 		})
 	})
 	return w

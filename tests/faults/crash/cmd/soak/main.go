@@ -179,7 +179,7 @@ func (k *soak) failover(ctx context.Context, seed uint64, data string) error {
 // history runs a seed of the history test, on programs that it builds at the first call.
 func (k *soak) history(ctx context.Context, seed uint64) (err error) {
 	if k.programs == nil {
-		k.programs, err = history.Build(ctx, "")
+		k.programs, err = history.Build(ctx)
 		if err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ const maxSeeds = 1_000_000
 type options struct {
 	seeds            []uint64
 	repeat, parallel int
-	commit, mixWith  string
+	mixWith          string
 	stalls           bool
 	basic, plans     bool
 	noHostFaults     bool
@@ -40,7 +40,6 @@ func main() {
 	count := flag.Uint64("seeds", 1, "how many consecutive seeds to run")
 	flag.IntVar(&o.repeat, "repeat", 1, "how often to run each seed")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many seeds run at once")
-	flag.StringVar(&o.commit, "commit", "", "test the programs and clients of this commit instead of the working tree")
 	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
 	flag.BoolVar(&o.noHostFaults, "no-host-faults", false, "leave out wrong clocks, stalled logs and handshake storms")
 	flag.BoolVar(&o.stalls, "stalls", false, "stall disks throughout each run, and kill nodes during a stall")
@@ -95,7 +94,7 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 		}
 		return nil
 	}
-	programs, err := history.Build(ctx, o.commit)
+	programs, err := history.Build(ctx)
 	if err != nil {
 		return err
 	}

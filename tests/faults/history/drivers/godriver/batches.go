@@ -7,8 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-func init() { sendBatches, runBatches = produceBatches, consumeBatches }
-
 func produceBatches(s *session, p *client.Producer) error {
 	for {
 		messages := s.nextBatch()

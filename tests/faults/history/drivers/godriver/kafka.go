@@ -17,9 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
-// groupProtocols has the values of the option protocol.
-var groupProtocols = map[string][]kgo.Opt{}
-
 // kafkaClient has shorter pauses and timeouts than the defaults, so that it reacts within a fault.
 func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if age, err := time.ParseDuration(s.options["metadata_ms"] + "ms"); err == nil {
@@ -33,7 +30,9 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if rack := s.options["rack"]; rack != "" {
 		opts = append(opts, kgo.Rack(rack), kgo.RecheckPreferredReplicaInterval(time.Second))
 	}
-	opts = append(opts, groupProtocols[s.options["protocol"]]...)
+	if s.options["protocol"] == "consumer" {
+		opts = append(opts, kgo.ServerSideBalancer())
+	}
 	if s.login.tls != nil {
 		opts = append(opts, kgo.DialTLSConfig(s.login.tls))
 	}

@@ -13,11 +13,6 @@ import (
 // renewalPeriod is a fifth of the shortest lease.
 const renewalPeriod = 300 * time.Millisecond
 
-func init() {
-	roles["franz-go-share consume"] = consumeShare
-	groupProtocols["consumer"] = []kgo.Opt{kgo.ServerSideBalancer()}
-}
-
 // consumeShare takes one record at a time, so that no lock expires before its handler has started.
 func consumeShare(s *session) error {
 	var confirmed atomic.Bool

@@ -1,8 +1,5 @@
 // Command godriver is the history test's driver for the Go client, franz-go, the command line, the HTTP API and
 // the RocketMQ listener. docs/internals/testing.md describes its line protocol.
-//
-// It is also built against earlier commits, so it may use only what package client has had since 9e03f8e. The
-// exceptions are batches.go, kafkagroups.go and rocketmq.go, which are then left out.
 package main
 
 import (
@@ -37,7 +34,11 @@ var roles = map[string]func(*session) error{
 	"franz-go produce": produceKafka,
 	"franz-go consume": consumeKafka,
 
-	"franz-go-tx produce": produceKafkaTransactions,
+	"franz-go-tx produce":     produceKafkaTransactions,
+	"franz-go-share consume":  consumeShare,
+	"rocketmq produce":        produceRocketMQ,
+	"rocketmq-simple consume": func(s *session) error { return consumeRocketMQ(s, false) },
+	"rocketmq-push consume":   func(s *session) error { return consumeRocketMQ(s, true) },
 }
 
 func main() {

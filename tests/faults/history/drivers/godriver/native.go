@@ -8,12 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-// sendBatches and runBatches serve the option batches=true. They are nil in a build without batches.go.
-var (
-	sendBatches func(*session, *client.Producer) error
-	runBatches  func(*session, *client.Consumer) error
-)
-
 func (s *session) dial() *client.Client {
 	opts := []client.Option{
 		client.WithBackoff(50*time.Millisecond, 400*time.Millisecond), client.WithToken(s.login.token),
@@ -46,8 +40,8 @@ func produceNative(s *session) error {
 		})
 	})
 	s.say("ready")
-	if s.options["batches"] == "true" && sendBatches != nil {
-		return sendBatches(s, p)
+	if s.options["batches"] == "true" {
+		return produceBatches(s, p)
 	}
 	for m := range s.messages {
 		done := func(r client.Result, err error) { s.report(m.id, r, err) }
@@ -82,8 +76,8 @@ func consumeNative(s *session) error {
 		close(closed)
 	})
 	run := runSingly
-	if s.options["batches"] == "true" && runBatches != nil {
-		run = runBatches
+	if s.options["batches"] == "true" {
+		run = consumeBatches
 	}
 	err := run(s, k)
 	if s.running.Err() != nil {

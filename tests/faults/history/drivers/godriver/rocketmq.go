@@ -23,12 +23,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-func init() {
-	roles["rocketmq produce"] = produceRocketMQ
-	roles["rocketmq-simple consume"] = func(s *session) error { return consumeRocketMQ(s, false) }
-	roles["rocketmq-push consume"] = func(s *session) error { return consumeRocketMQ(s, true) }
-}
-
 // rocketClient calls the RocketMQ listener as Apache's clients do: on the first address that accepts a connection.
 // Its calls have no deadline of their own, so that a frozen node delays them and does not reorder them.
 type rocketClient struct {
