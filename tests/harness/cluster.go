@@ -24,8 +24,6 @@ type ClusterOptions struct {
 	Config map[string]any
 	// Hosts are the addresses of the nodes; empty is one address of the loopback network, drawn at random, for all.
 	Hosts []string
-	// Binaries replace Binary for a node each, if they are not empty.
-	Binaries []string
 	// Via returns the address at which node from finds the peer port of node to, which listens at addr; nil is addr itself.
 	Via func(from, to int, addr string) string
 	// Env, if set, returns further environment variables ("K=V") each time a node is launched.
@@ -70,9 +68,6 @@ func (c *Cluster) Launch(i int) error {
 	n := c.nodes[i]
 	if c.view {
 		return n.Launch()
-	}
-	if len(c.opts.Binaries) > 0 {
-		n.Binary = c.opts.Binaries[i]
 	}
 	clear(n.Config)
 	c.nodes.Join(i, c.opts.Via)

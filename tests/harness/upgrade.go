@@ -57,11 +57,3 @@ func BuildSuccessor(dir string, race bool, changes ...Change) (string, error) {
 	}
 	return path, nil
 }
-
-// Install has a node's next lives run another binary.
-func (c *Cluster) Install(i int, binary string) {
-	c.nodes[i].Binary = binary
-	if len(c.opts.Binaries) > 0 {
-		c.opts.Binaries[i] = binary
-	}
-}

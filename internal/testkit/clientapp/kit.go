@@ -78,11 +78,7 @@ func Build(ctx context.Context, tree, dir string) (*Kit, error) {
 	if err := k.copySources(tree); err != nil {
 		return nil, err
 	}
-	args := []string{"build", "-o", k.path("goapp"), k.path("app/main.go")}
-	if _, err := os.Stat(filepath.Join(tree, "client", "reader.go")); err == nil { // the first release has no Reader
-		args = append(args, k.path("app/reader.go"))
-	}
-	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", k.path("goapp"), k.path("app/main.go"))
 	cmd.Dir = tree // its module provides the client
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("build the Go application in %s: %w\n%s", tree, err, out)

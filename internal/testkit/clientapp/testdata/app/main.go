@@ -1,5 +1,5 @@
-// Command app is the Go application of package clientapp. Its argument is a Spec in JSON. This file compiles with the
-// client of every release.
+// Command app is the Go application of package clientapp. Its argument is a Spec in JSON. It compiles with the client
+// of every supported release.
 package main
 
 import (
@@ -33,6 +33,7 @@ type spec struct {
 
 var roles = map[string]func(context.Context, *spec){
 	"producer": produce, "consumer": consume, "worker": consume, "administrator": administer, "crowd": consumeInCrowd,
+	"follower-reader": readFromFollower,
 }
 
 func main() {
@@ -103,6 +104,17 @@ func consume(ctx context.Context, s *spec) {
 		printMessage(m.Partition, m.Sequence, m.Value)
 		return nil
 	}))
+}
+
+func readFromFollower(ctx context.Context, s *spec) {
+	c := s.dial(ctx, client.WithReadPreference(client.ReadFollower))
+	r, err := c.NewReader(ctx, s.Topic, client.ReaderOptions{From: client.Earliest()})
+	check(err)
+	for {
+		m, err := r.Next(ctx)
+		check(err)
+		printMessage(m.Partition, m.Sequence, m.Value)
+	}
 }
 
 func administer(ctx context.Context, s *spec) {
