@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster"
@@ -115,13 +114,15 @@ func (c *Config) secretWarnings() []string {
 		return nil
 	}
 	var extra string
-	switch text, err := textio.DecodeSecret(raw); {
-	case err != nil || !textio.IsText([]byte(text)):
+	text, err := textio.Decode(raw)
+	text = bytes.TrimSpace(text)
+	switch {
+	case err != nil || !textio.IsText(text):
 		return nil // a binary secret
-	case text != string(bytes.TrimSpace(raw)):
-		extra = "a byte order mark"
-	case strings.Contains(text, "\n"):
+	case bytes.Contains(text, []byte("\n")):
 		extra = "several lines"
+	case !bytes.Equal(text, bytes.TrimSpace(raw)):
+		extra = "a byte order mark"
 	default:
 		return nil
 	}
