@@ -12,6 +12,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"runtime"
@@ -333,12 +334,14 @@ func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
 	const n = 32
 	backlog, large := make([]byte, 16<<20), pubFrame(nil, 1, make([]byte, 200_000))
 	files, goroutines, before := openFiles(t), runtime.NumGoroutine(), liveHeap()
+	// The limits are for memory that stays. The loop may still be writing, with buffers that it then returns.
 	check := func(state string, limit int64) {
-		per := (liveHeap() - before) / n
-		t.Logf("%s: %d KiB of heap each", state, per>>10)
-		if per > limit {
-			t.Errorf("the limit is %d KiB", limit>>10)
-		}
+		await.Until(t, state+", the heap is within its limit", func() error {
+			if per := (liveHeap() - before) / n; per > limit {
+				return fmt.Errorf("each connection takes %d KiB, and the limit is %d KiB", per>>10, limit>>10)
+			}
+			return nil
+		})
 	}
 	var peers [n]*recordPeer
 	var conns [n]*conn
