@@ -96,8 +96,13 @@ func (c *Clock) recentlyStopped() bool {
 	return c.frozen || c.monotonicNow < c.recentlyStoppedUntil
 }
 
-func (c *Clock) setFrozen(frozen bool) {
+// setFrozen stops or restarts the clock. If it restarts without consumers, as after the first commit of a new broker,
+// no closed connection is left to discover, and recentlyStopped ends at once.
+func (c *Clock) setFrozen(frozen, hasConsumers bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.frozen && !frozen && !hasConsumers {
+		c.recentlyStoppedUntil = 0
+	}
 	c.frozen = frozen
 }

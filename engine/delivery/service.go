@@ -236,7 +236,7 @@ func (s *Service) SetState(st State) {
 	for _, d := range s.loops {
 		d.configureFetcher()
 	}
-	s.cfg.Clock.setFrozen(st.FrozenReason != "")
+	s.cfg.Clock.setFrozen(st.FrozenReason != "", len(s.subscriptionsByClient) > 0)
 }
 
 // BeginShutdown tells the service that the broker is shutting down and is about to close its connections. Messages in
