@@ -86,13 +86,17 @@ func (s *scenario) checkLevelBarrier() {
 }
 
 // checkLevelPersisted runs when a leader has finalized a level. By then every node must have persisted it, or a
-// majority if it is feature.Oldest.
-func (w *world) checkLevelPersisted(level uint16) {
+// majority if it is feature.Oldest. A leader that continues alone is the only node of its cluster.
+func (w *world) checkLevelPersisted(leader *host, level uint16) {
+	members := w.hosts
+	if leader.alone {
+		members = []*host{leader}
+	}
 	mayLack := 0
 	if level == uint16(feature.Oldest) {
-		mayLack = len(w.hosts) / 2
+		mayLack = len(members) / 2
 	}
-	for _, h := range w.hosts {
+	for _, h := range members {
 		if h.victim || h.persistedLevel() >= level {
 			continue
 		}

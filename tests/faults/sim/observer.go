@@ -164,7 +164,7 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 		case logevent.LevelFinalized:
 			r.Attrs(func(a slog.Attr) bool {
 				if a.Key == "feature_level" {
-					h.w.checkLevelPersisted(uint16(a.Value.Uint64()))
+					h.w.checkLevelPersisted(h, uint16(a.Value.Uint64()))
 				}
 				return true
 			})
