@@ -155,13 +155,21 @@ func (c *secureCluster) startKafkaTraffic(topic, producer, consumer, group strin
 	go func() {
 		for {
 			fetches := reader.PollFetches(t.Context())
-			if err := fetches.Err(); err != nil {
-				tr.fail(err)
-				return
+			for _, failure := range fetches.Errors() {
+				if !isRejoinNotice(failure.Err) {
+					tr.fail(failure.Err)
+					return
+				}
 			}
 			fetches.EachRecord(func(r *kgo.Record) { tr.receive(string(r.Value)) })
 		}
 	}()
 	tr.stopClients = func() error { return reader.CommitUncommittedOffsets(bounded(t)) }
 	return tr
+}
+
+// isRejoinNotice reports whether franz-go only says that it found its coordinator stopped. It then joins again by itself.
+func isRejoinNotice(err error) bool {
+	var session *kgo.ErrGroupSession
+	return errors.As(err, &session) && errors.Is(session.Err, syscall.ECONNREFUSED)
 }
