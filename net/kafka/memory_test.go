@@ -201,9 +201,10 @@ func TestFetch_ASlowButSteadyConsumerIsNeverClosed(t *testing.T) {
 			o, config := optionalTLS(t)
 			o.transferCheckInterval = time.Hour
 			b := startBroker(t, o)
-			c, slow := b.dial(), b.dialNarrow()
+			c := b.dial()
 			c.create("t", 1)
 			c.storeValues("t", 8<<20)
+			slow := b.dialNarrow() // only now, because the broker closes a connection that stays silent
 			if transport == "TLS" {
 				slow.Conn = must(tlsio.Client(b.ctx(), slow.Conn, config))
 			}
