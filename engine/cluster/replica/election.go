@@ -30,6 +30,12 @@ type election struct {
 	delayedPrepareAt   time.Duration
 }
 
+// electionFailures counts a node's failed attempts to become the leader since it last led or followed.
+type electionFailures struct {
+	attempts    int
+	candidacies int // the attempts that got past the pre-vote
+}
+
 // incompleteLogWaitGraceMultiple is how long a voter with an incomplete log waits before it campaigns, as a multiple of
 // Config.grace. The wait lets the other nodes campaign first.
 const incompleteLogWaitGraceMultiple = 3
@@ -166,7 +172,7 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	p.respondedToCampaign, p.voteGranted, p.voteReport =
 		true, m.Granted, voteReport{standing: m.Standing, cannotCampaign: m.Reason != 0}
 	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
-	if n.failedCampaignCount > 0 {
+	if n.failures.attempts > 0 {
 		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) {
 			return p.voteReport.standing, p.respondedToCampaign
 		})
@@ -237,11 +243,12 @@ func (n *Node) cannotWin() bool {
 func (n *Node) abandonElection() {
 	if n.role != preCandidate {
 		n.emitEvent(EventElectionLost, 0, 0)
+		n.failures.candidacies++
 	}
 	was := n.role
-	n.failedCampaignCount++
+	n.failures.attempts++
 	n.role = follower
-	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedCampaignCount)
+	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failures.attempts)
 	if n.leader != 0 {
 		n.leader = 0
 		n.emit(LeaderLost{})
@@ -298,9 +305,10 @@ func (n *Node) campaign() {
 }
 
 // promiseTimeout is how long a candidate waits for its own promise, and then again for those of its peers. It doubles
-// with each failure, so that nodes with slow disks can elect a leader too.
+// with each failed candidacy, so that nodes with slow disks can elect a leader too. A failed pre-vote wrote nothing, so
+// it says nothing about the disks.
 func (n *Node) promiseTimeout() time.Duration {
-	return min(n.cfg.Lease<<min(n.failedCampaignCount, maxPromiseDoublings), maxPromiseGraceMultiple*n.cfg.grace())
+	return min(n.cfg.Lease<<min(n.failures.candidacies, maxPromiseDoublings), maxPromiseGraceMultiple*n.cfg.grace())
 }
 
 // A promiseTimeout grows to maxPromiseGraceMultiple grace periods, which even a lease of 40 ms reaches within
@@ -423,7 +431,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 		// brings all nodes into one epoch.
 		if m.Reason == StaleEpoch && m.Epoch > n.persistentState.Promised {
 			n.becomeFollower()
-			n.failedCampaignCount = 0
+			n.failures = electionFailures{}
 			n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 		}
 	default:

@@ -63,7 +63,7 @@ func (n *Node) AnnouncedLeader(now time.Duration) NodeID {
 func (n *Node) followAnnouncedLeader() {
 	if n.leader != n.leaderToFollow {
 		n.leader = n.leaderToFollow
-		n.failedCampaignCount = 0
+		n.failures = electionFailures{}
 		n.emitFollowLeader()
 		n.emitEvent(EventFollows, n.leader, 0)
 		n.startDueCatchups()

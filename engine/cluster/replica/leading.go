@@ -120,7 +120,7 @@ func (n *Node) becomeLeader() {
 			"promised", n.persistentState.Promised, "candidate", n.persistentState.Candidate)
 	}
 	n.role = leader
-	n.failedCampaignCount, n.fitness.deferCampaignUntil = 0, 0
+	n.failures, n.fitness.deferCampaignUntil = electionFailures{}, 0
 	if n.standing != Voter {
 		// Become a voter. A suspect wins only with promises from all nodes, so it now has all surviving data. It need
 		// not wait until the change is durable: if it crashes first, it restarts as a suspect.

@@ -61,7 +61,7 @@ type Node struct {
 	grantedLeaseHolder  NodeID
 	inheritedLease      inheritedLease
 	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
-	failedCampaignCount int
+	failures            electionFailures
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
 	nextDataLostEventAt time.Duration // the earliest time for the next EventDataLost
 	// failedFetchPeer is the peer from which the last fetch failed, or 0. The next campaign delays its PREPARE to that
@@ -357,7 +357,7 @@ func (n *Node) grantCandidateTime(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.grantedLeaseEnd {
 		n.grantedLeaseEnd, n.grantedLeaseHolder = until, to
 	}
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.grantedLeaseEnd+n.cfg.electionDelay(n.failedCampaignCount))
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.grantedLeaseEnd+n.cfg.electionDelay(n.failures.attempts))
 }
 
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.

@@ -853,3 +853,16 @@ func TestElection_SlowDisksGetALeader(t *testing.T) {
 	}
 	t.Errorf("the node is %s", s.n.Role())
 }
+
+// A candidate refuses the pre-votes of the others, so a split vote delays the next leader by the candidate's timeout.
+func TestElection_FailedPreVotesDoNotProlongACandidacy(t *testing.T) {
+	s := newNodeRig(t, formed(1))
+	s.advanceTime(10 * DefaultLease) // nobody responds to the pre-votes
+	s.clear()
+	s.campaign()
+	s.clear()
+	s.advanceTime(DefaultLease)
+	if !s.saw(EventElectionLost) {
+		t.Errorf("the node is still %s after a lease without promises", s.n.Role())
+	}
+}
