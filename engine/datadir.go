@@ -37,7 +37,7 @@ func (e *Engine) prepareStandaloneDataDir() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := o.CheckFeatureLevel(filepath.Join(o.DataDir, layoutFileName), e.layout.featureLevel()); err != nil {
+	if err := o.CheckFeatureLevel(filepath.Join(o.DataDir, LayoutFile), e.layout.featureLevel()); err != nil {
 		return err
 	}
 	if err := e.withShardDirChecker(func(v shardDirChecker) error { return v.check(e.layout.Journals) }); err != nil {

@@ -50,7 +50,8 @@ func (l dataDirLayout) encode() []byte {
 func (l dataDirLayout) featureLevel() uint16 { return max(l.Level, uint16(feature.Base)) }
 
 const (
-	layoutFileName     = "layout.json"
+	// LayoutFile is the file that BeginSwitch overwrites. Replacing or removing it ends the switch.
+	LayoutFile         = "layout.json"
 	newestLayoutFormat = 2
 	journalDirName     = "journal"
 )
@@ -59,7 +60,7 @@ const (
 // configured number of journals, and 0 accepts whatever number the directory has. A new directory starts at the given
 // feature level.
 func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
-	path := filepath.Join(dir, layoutFileName)
+	path := filepath.Join(dir, LayoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if b, err := os.ReadFile(state); err == nil && wal.InCluster(b) {
 		return dataDirLayout{}, fmt.Errorf("the data directory belongs to a cluster node (see %s): start it with its original peers setting, or use another directory", state)
@@ -94,10 +95,10 @@ func openLayout(dir string, want int, level uint16) (dataDirLayout, error) {
 			"%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed",
 			path, l.Format, newestLayoutFormat)
 	}
-	if l.Journals < 1 || l.Journals > maxShards {
+	if l.Journals < 1 || l.Journals > MaxShardCount {
 		return dataDirLayout{}, fmt.Errorf(
 			"%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup",
-			path, l.Journals, maxShards)
+			path, l.Journals, MaxShardCount)
 	}
 	if shardHasData(dir, l.Journals) { // the file has no checksum, so check it against the directories
 		return dataDirLayout{}, fmt.Errorf(
@@ -123,7 +124,7 @@ func raiseLayout(dir string, l dataDirLayout, level uint16) (dataDirLayout, erro
 	copy(raised.ClusterID, l.ClusterID)
 	err := writeLayout(dir, raised)
 	if wal.NoSpace(err) { // the broker must start, so that its topics can be read and deleted
-		err = overwriteSmallFile(filepath.Join(dir, layoutFileName), raised.encode())
+		err = overwriteSmallFile(filepath.Join(dir, LayoutFile), raised.encode())
 	}
 	if err != nil {
 		return l, fmt.Errorf("raising %s to feature level %d: %w", dir, level, err)
@@ -134,7 +135,7 @@ func raiseLayout(dir string, l dataDirLayout, level uint16) (dataDirLayout, erro
 // countUsedShards returns how many shards have data in dir, counting up to the highest one that has any. A broker that
 // opened dir with a different number would look for partitions in the wrong shards, and start them empty.
 func countUsedShards(dir string) (n int) {
-	for i := range maxShards {
+	for i := range MaxShardCount {
 		if shardHasData(dir, i) {
 			n = i + 1
 		}
@@ -155,7 +156,7 @@ func shardHasData(dir string, i int) bool {
 // checkClusterDataDir returns an error if a cluster node must not use dir: it belongs to a standalone broker, or has
 // journals without the state file that names their cluster.
 func checkClusterDataDir(d Device, dir string) error {
-	switch there, err := pathExists(d, filepath.Join(dir, layoutFileName)); {
+	switch there, err := pathExists(d, filepath.Join(dir, LayoutFile)); {
 	case err != nil:
 		return err
 	case there:
@@ -185,7 +186,7 @@ func pathExists(d Device, path string) (bool, error) {
 
 // writeLayout writes the layout file of dir atomically and durably.
 func writeLayout(dir string, l dataDirLayout) error {
-	path := filepath.Join(dir, layoutFileName)
+	path := filepath.Join(dir, LayoutFile)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("creating the data directory: %w", err)
 	}

@@ -30,7 +30,7 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 		"garbage": "}{", "future format": `{"format":9,"journals":1}`, "impossible count": `{"format":1,"journals":0}`,
 	} {
 		dir := t.TempDir()
-		path := filepath.Join(dir, layoutFileName)
+		path := filepath.Join(dir, LayoutFile)
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -43,7 +43,7 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 func TestLayout_WithoutAFormatIsDamagedNotNewer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, layoutFileName), []byte(`{"forXXX":1,"journals":1}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, LayoutFile), []byte(`{"forXXX":1,"journals":1}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := openLayout(dir, 0, 1); err == nil || !strings.Contains(err.Error(), "is damaged") {

@@ -172,7 +172,7 @@ func DefaultOptions(dir string) Options {
 
 // Bounds of the options.
 const (
-	maxShards                    = volume.MaxShards
+	MaxShardCount                = volume.MaxShards
 	maxCommitInterval            = time.Millisecond // the longest that an inline write may block an event loop
 	MinJournalFileBytes          = 2 << 20          // fits a round of many messages and the file's header
 	maxJournalFileBytes          = 1 << 30
@@ -216,7 +216,8 @@ func (o *Options) Validate() error {
 		"the highest feature level is %d, but older data is always raised: use %d to %d, or 0 for the newest",
 		o.MaxFeatureLevel, feature.Oldest, feature.Newest)
 	check(o.DataDir != "", "data_dir is empty: name the directory that holds the broker's data")
-	check(o.Shards >= 0 && o.Shards <= maxShards, "shards is %d: use 1 to %d, or 0 for the default", o.Shards, maxShards)
+	check(o.Shards >= 0 && o.Shards <= MaxShardCount,
+		"shards is %d: use 1 to %d, or 0 for the default", o.Shards, MaxShardCount)
 	check(o.SegmentMaxBytes >= minSegmentMaxBytes && o.SegmentMaxBytes <= maxSegmentMaxBytes,
 		"segment_max_bytes is %d: use %d to %d", o.SegmentMaxBytes, minSegmentMaxBytes, maxSegmentMaxBytes)
 	smallest := int64(MinJournalFileBytes)

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
-	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -57,19 +56,7 @@ func TestEngine_PurgeRemovesOnlyTheParcelsBelowItsBound(t *testing.T) {
 	defer func() { enginetest.MustClose(t, e) }()
 	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
-	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
-		t.Fatal(err)
-	}
-	for range 40 {
-		req := p.Send(enginetest.DelayedPub(topic, string(make([]byte, 50<<10)), enginetest.MonthMs))
-		enginetest.Flush(p.Ingress)
-		if _, err := p.Result(req); err != nil {
-			t.Fatal(err)
-		}
-	}
-	await.True(t, "the messages are copied", func() bool {
-		return enginetest.TimerStored(t, e, "t") >= 30
-	})
+	fillTimerStore(t, e, p, topic)
 	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{}`))); err != nil {
 		t.Fatal(err)
 	}

@@ -64,15 +64,7 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	settings(`{"retention_bytes":1}`)
-	for range 40 {
-		req := p.Send(enginetest.DelayedPub(topic, string(make([]byte, 50<<10)), enginetest.MonthMs))
-		enginetest.Flush(p.Ingress)
-		if _, err := p.Result(req); err != nil {
-			t.Fatal(err)
-		}
-	}
-	await.True(t, "the messages are copied", func() bool { return enginetest.TimerStored(t, e, "t") >= 30 })
+	fillTimerStore(t, e, p, topic)
 	settings(`{}`)
 	enginetest.MustClose(t, e) // so that no trim is under way
 	e = enginetest.MustOpen(t, o)

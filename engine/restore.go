@@ -53,7 +53,7 @@ func (d RestoreDir) Begin() error { return writeLayout(string(d), restoreInProgr
 func (d RestoreDir) Incomplete() bool { return d.hasMarker(restoreInProgressLayout) }
 
 func (d RestoreDir) hasMarker(l dataDirLayout) bool {
-	b, _ := os.ReadFile(filepath.Join(string(d), layoutFileName)) // opening the layout reports any error
+	b, _ := os.ReadFile(filepath.Join(string(d), LayoutFile)) // opening the layout reports any error
 	marker, _ := json.Marshal(l)
 	return bytes.Equal(bytes.TrimSpace(b), marker) // a damaged file must not pass for the marker
 }
@@ -89,7 +89,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	if err := dirsync.Sync(dir); err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(dir, layoutFileName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, LayoutFile)); err != nil {
 		return err
 	}
 	return dirsync.Sync(dir)

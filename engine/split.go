@@ -10,9 +10,6 @@ import (
 // directory without a broker.
 type ShardCount int
 
-// MaxShardCount is the most shards that a data directory can have.
-const MaxShardCount = maxShards
-
 // ShardOf returns the shard that stores a partition.
 func (n ShardCount) ShardOf(topic, partition uint16) int {
 	return port.ShardOf(topic, partition, int(n))

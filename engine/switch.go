@@ -13,9 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal/inspect"
 )
 
-// LayoutFile is the file that BeginSwitch overwrites. Replacing or removing it ends the switch.
-const LayoutFile = layoutFileName
-
 // switchInProgressLayout is the content of layout.json while a directory's data is being replaced with a restored copy.
 // Every release refuses it, as it does restoreInProgressLayout.
 var switchInProgressLayout = dataDirLayout{Switching: true}
@@ -29,7 +26,7 @@ func (d RestoreDir) Switching() bool { return d.hasMarker(switchInProgressLayout
 // Identity returns the cluster id and the number of shards of the standalone broker or the node that the directory
 // belongs to. If it belongs to none, the error matches fs.ErrNotExist.
 func (d RestoreDir) Identity() (cluster replica.ClusterID, shards int, err error) {
-	path := filepath.Join(string(d), layoutFileName)
+	path := filepath.Join(string(d), LayoutFile)
 	switch text, err := os.ReadFile(path); {
 	case err == nil:
 		var l dataDirLayout

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/enginetest"
 	"github.com/mortarmq/mortarmq/engine/port"
@@ -102,6 +103,17 @@ func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 	defer enginetest.MustClose(t, e)
 	p := enginetest.NewPeer(t, e)
 	topic := p.Declare("t", 1).TopicID
+	fillTimerStore(t, e, p, topic)
+	p.RemoveTopic("t")
+	await.True(t, "no segment is left", func() bool {
+		shard.Hooks(e.Control().Shards[0]).RequestSweep()
+		return enginetest.SegmentBytes(t, o) == 0
+	})
+}
+
+// fillTimerStore publishes 40 delayed messages to topic "t", and lets retention copy most of them to the timer store.
+func fillTimerStore(t *testing.T, e *engine.Engine, p *enginetest.Peer, topic uint16) {
+	t.Helper()
 	if _, err := p.Client.Answer(t, p.Post(enginetest.SettingsFrame("t", `{"retention_bytes":1}`))); err != nil {
 		t.Fatal(err)
 	}
@@ -113,9 +125,4 @@ func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 		}
 	}
 	await.True(t, "the messages are copied", func() bool { return enginetest.TimerStored(t, e, "t") >= 30 })
-	p.RemoveTopic("t")
-	await.True(t, "no segment is left", func() bool {
-		shard.Hooks(e.Control().Shards[0]).RequestSweep()
-		return enginetest.SegmentBytes(t, o) == 0
-	})
 }

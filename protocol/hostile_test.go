@@ -111,9 +111,6 @@ func TestDecode_RefusesEveryTruncationAndATrailingByte(t *testing.T) {
 			t.Errorf("result of %s with a trailing byte: %v", name, err)
 		}
 	}
-	if err := DecodeEmptyResult(OpAck, []byte{1}); !errors.Is(err, CodeMalformedPayload) {
-		t.Errorf("an ACK's result that is not empty: %v", err)
-	}
 }
 
 // TestDecode_RefusesWhatBreaksABound changes one field of a frozen frame at a time.

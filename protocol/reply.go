@@ -235,9 +235,3 @@ func (m *CreditResult) Decode(result []byte) error {
 	m.CreditEpoch = r.u64("credit_epoch")
 	return r.end()
 }
-
-// DecodeEmptyResult checks that the result of an OK that answers op is empty.
-func DecodeEmptyResult(op Op, result []byte) error {
-	r := reader{b: result, op: op, result: true}
-	return r.end()
-}

@@ -47,9 +47,6 @@ func openCatchupFile(
 // State returns the state that was saved last, whether or not it is durable yet.
 func (c *CatchupFile) State() CatchupState { return c.state }
 
-// SetDisk makes the file use another disk from now on. Nothing may be in flight.
-func (c *CatchupFile) SetDisk(d Disk) { c.f.Disk = d }
-
 // Save writes a state, see ReplicaFile.Save.
 func (c *CatchupFile) Save(s CatchupState, done func(error)) {
 	c.state = s

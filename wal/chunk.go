@@ -138,3 +138,22 @@ func (c *Chunk) Release() {
 		c.slab.Release()
 	}
 }
+
+// NewTestChunk returns a chunk of records as a Store would read it, for tests of code that consumes chunks. It panics if
+// the pool has no memory.
+func NewTestChunk(pool *ring.Pool, stream StreamID, records []Record) *Chunk {
+	size := 0
+	for i := range records {
+		size += RecordSize(len(records[i].Key), len(records[i].Value))
+	}
+	c := &Chunk{Stream: stream, First: records[0].Sequence, slab: pool.Get(size)}
+	if c.slab == nil {
+		panic("wal: no memory for a test chunk")
+	}
+	c.Count, c.data = int(records[len(records)-1].Last()-c.First)+1, c.slab.Bytes()[:size]
+	off := 0
+	for i := range records {
+		off += PutRecord(c.data[off:], &records[i])
+	}
+	return c
+}

@@ -44,13 +44,8 @@ func (p *replicaPower) cut() {
 		return
 	}
 	pending := p.d.Pending()
-	for keep := range simdisk.Subsets(len(pending), 8, 32, uint64(p.steps)) {
-		p.check(p.d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-			if keep(i) {
-				return simdisk.Keep
-			}
-			return simdisk.Drop
-		}), fmt.Sprintf("step %d, %d pending, crash %d", p.steps, len(pending), p.crashes))
+	for left := range p.d.PowerCuts(8, 32, uint64(p.steps)) {
+		p.check(left, fmt.Sprintf("step %d, %d pending, crash %d", p.steps, len(pending), p.crashes))
 	}
 	p.check(p.d.Crash(func(int, simdisk.Item) simdisk.Fate { return simdisk.Torn }), fmt.Sprintf("step %d, all torn", p.steps))
 	p.check(p.d.Clone(), fmt.Sprintf("step %d, killed", p.steps))

@@ -132,14 +132,8 @@ func (p *restartPower) watch() {
 		if p.steps%p.every != 0 {
 			return
 		}
-		pending := p.d.Pending()
-		for keep := range simdisk.Subsets(len(pending), 6, 16, uint64(p.steps)) {
-			p.check(p.d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-				if keep(i) {
-					return simdisk.Keep
-				}
-				return simdisk.Drop
-			}))
+		for left := range p.d.PowerCuts(6, 16, uint64(p.steps)) {
+			p.check(left)
 		}
 		p.check(p.d.Crash(func(int, simdisk.Item) simdisk.Fate { return simdisk.Torn }))
 		p.killed = true // what it leaves looks like what a power cut may, but isn't durable

@@ -285,14 +285,8 @@ func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 		if steps++; steps%cutEvery != 0 {
 			return
 		}
-		pending := s.d.Pending()
-		for keep := range simdisk.Subsets(len(pending), 4, 16, uint64(steps)) {
-			check(s.d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-				if keep(i) {
-					return simdisk.Keep
-				}
-				return simdisk.Drop
-			}), fmt.Sprintf("step %d", steps))
+		for left := range s.d.PowerCuts(4, 16, uint64(steps)) {
+			check(left, fmt.Sprintf("step %d", steps))
 		}
 		check(s.d.Clone(), fmt.Sprintf("step %d, killed", steps))
 	})

@@ -114,14 +114,8 @@ func TestReplicaFile_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	steps := 0
 	d.OnStep(func(*ring.Op) {
 		steps++
-		pending := d.Pending()
-		for keep := range simdisk.Subsets(len(pending), 10, 0, 0) {
-			check(d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-				if keep(i) {
-					return simdisk.Keep
-				}
-				return simdisk.Drop
-			}), fmt.Sprintf("step %d", steps))
+		for left := range d.PowerCuts(10, 0, 0) {
+			check(left, fmt.Sprintf("step %d", steps))
 		}
 		check(d.Crash(func(int, simdisk.Item) simdisk.Fate { return simdisk.Torn }), fmt.Sprintf("step %d, torn", steps))
 		check(d.Clone(), fmt.Sprintf("step %d, killed", steps))

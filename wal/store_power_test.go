@@ -50,13 +50,7 @@ func (p *storePower) cut() {
 		return
 	}
 	pending := p.d.Pending()
-	for keep := range simdisk.Subsets(len(pending), 8, 64, uint64(p.steps)) {
-		left := p.d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-			if keep(i) {
-				return simdisk.Keep
-			}
-			return simdisk.Drop
-		})
+	for left := range p.d.PowerCuts(8, 64, uint64(p.steps)) {
 		p.check(left, fmt.Sprintf("step %d, %d pending, crash %d", p.steps, len(pending), p.crashes))
 	}
 	p.check(p.d.Crash(func(int, simdisk.Item) simdisk.Fate { return simdisk.Torn }), fmt.Sprintf("step %d, all torn", p.steps))

@@ -193,14 +193,8 @@ func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 				if steps++; steps%cutEvery != 0 {
 					return
 				}
-				pending := d.Pending()
-				for keep := range simdisk.Subsets(len(pending), 4, 4, uint64(cuts)) {
-					check(d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-						if keep(i) {
-							return simdisk.Keep
-						}
-						return simdisk.Drop
-					}))
+				for left := range d.PowerCuts(4, 4, uint64(cuts)) {
+					check(left)
 				}
 				check(d.Clone())
 			})

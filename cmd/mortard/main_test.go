@@ -11,14 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestRun_CheckConfigStartsNothing(t *testing.T) {
 	var out, errs bytes.Buffer
 	dir := filepath.Join(t.TempDir(), "data")
-	path := filepath.Join(t.TempDir(), "mortard.json")
-	harness.Check(t, os.WriteFile(path, []byte(`{"listen_client": "127.0.0.1:7188", "data_dir": "`+dir+`"}`), 0o600))
+	path := fixture.File(t, "mortard.json", `{"listen_client": "127.0.0.1:7188", "data_dir": "`+dir+`"}`)
 	if err := run(context.Background(), []string{"--config", path, "--check-config"}, &out, &errs); err != nil {
 		t.Fatal(err)
 	}

@@ -7,11 +7,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -167,7 +167,7 @@ func TestAdmin_TheFirstNodeThatAnswersIsGoodEnough(t *testing.T) {
 	defer follower.Close()
 	mortarmq(t, "", "leader", "get", "--admin", dead+","+busy.URL+", "+alive).want(t, exit.OK, "0\t12\thealthy\n")
 	mortarmq(t, "", "groups", "describe", "mail", "--settings", "--admin", follower.URL+","+alive).want(t, exit.OK, "")
-	mute, release := muteServer(t)
+	mute, release := fixture.MuteServer(t)
 	defer release()
 	mortarmq(t, "", "leader", "get", "--admin", mute+","+alive).want(t, exit.OK, "0\t12\thealthy\n")
 	r := mortarmq(t, "", "leader", "get", "--admin", dead+","+busy.URL)
@@ -243,18 +243,4 @@ func TestFlags_EmptyOnesDoNotChooseEverything(t *testing.T) {
 			t.Errorf("%q: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
 		}
 	}
-}
-
-// muteServer accepts requests and answers none before release: a machine that hangs.
-func muteServer(t *testing.T) (addr string, release func()) {
-	t.Helper()
-	over := make(chan struct{})
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		select {
-		case <-over:
-		case <-r.Context().Done():
-		}
-	}))
-	t.Cleanup(s.Close)
-	return s.URL, sync.OnceFunc(func() { close(over) })
 }

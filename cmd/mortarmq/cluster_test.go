@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
@@ -42,7 +43,7 @@ func TestCluster_CommandsFindTheLeader(t *testing.T) {
 	}
 	input.WriteString(want.String())
 	moves := &movingReader{r: strings.NewReader(input.String()), move: func(i int) { cluster.Lead(i % 2) }}
-	var stdout, stderr lockedBuffer
+	var stdout, stderr fixture.Buffer
 	args := []string{"pub", "t", "-s", cluster.Addrs()}
 	if code := run(t.Context(), args, moves, &stdout, &stderr); code != exit.OK || !strings.HasPrefix(stdout.String(), "3000\t") {
 		t.Fatalf("exit code %d, %q, %s", code, stdout.String(), stderr.String())

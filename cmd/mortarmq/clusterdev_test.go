@@ -10,22 +10,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
-
-// program writes a script that takes mortard's place.
-func program(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mortard")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
 
 func TestClusterDev_ANodeThatDoesNotStartEndsItWithItsLog(t *testing.T) {
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
-	r := mortarmq(t, "", "cluster", "dev", "--port", "0", "--mortard", program(t, "echo bad luck >&2; exit 3"))
+	r := mortarmq(t, "", "cluster", "dev", "--port", "0", "--mortard", fixture.Script(t, "echo bad luck >&2; exit 3"))
 	if r.code != exit.Local || !strings.Contains(r.stderr, "did not start: exit status 3") || !strings.Contains(r.stderr, "bad luck") {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
@@ -35,7 +26,7 @@ func TestClusterDev_ANodeThatDoesNotStartEndsItWithItsLog(t *testing.T) {
 }
 
 func TestClusterDev_NamesWhatIsInTheWay(t *testing.T) {
-	sleeping := program(t, "exec sleep 60")
+	sleeping := fixture.Script(t, "exec sleep 60")
 	r := mortarmq(t, "", "cluster", "dev", "--port", "65520", "--mortard", sleeping)
 	if r.code != exit.Usage || !strings.Contains(r.stderr, "--port") {
 		t.Errorf("a port that is too high: exit code %d, %s", r.code, r.stderr)

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,21 +11,17 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // isolateContexts gives the test an empty configuration directory and returns a token file.
 func isolateContexts(t *testing.T) string {
-	dir := t.TempDir()
-	t.Setenv("XDG_CONFIG_HOME", dir)
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, name := range []string{invocation.EnvContext, invocation.EnvServer, invocation.EnvAdmin, invocation.EnvToken, invocation.EnvTLSCA} {
 		t.Setenv(name, "")
 	}
-	token := filepath.Join(dir, "token")
-	if err := os.WriteFile(token, []byte("secret\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return token
+	return fixture.File(t, "token", "secret\n")
 }
 
 func TestContext_AddUseListRemove(t *testing.T) {

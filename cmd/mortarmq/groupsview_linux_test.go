@@ -7,12 +7,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func TestGroupsDescribe_OnATerminalIsOneResult(t *testing.T) {
 	t.Setenv(invocation.EnvAdmin, startAdmin(t))
 	describe := func(args string) string {
-		var stderr lockedBuffer
+		var stderr fixture.Buffer
 		shown := onTerminal(t, func(terminal *os.File) {
 			code := run(t.Context(), strings.Fields("groups describe billing "+args), nil, terminal, &stderr)
 			if code != exit.OK || stderr.String() != "" {

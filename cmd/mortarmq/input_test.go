@@ -8,6 +8,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -96,13 +97,13 @@ func TestToken_UntidyFilesGiveTheSameTokenEverywhere(t *testing.T) {
 	}
 	digest := mortarmq(t, "", "hash-token", "secret").stdout
 	for _, content := range []string{"secret", "\uFEFFsecret\n", "secret\n# team a\n", "\n# team a\nsecret\n", " secret \r\n", utf16File("secret\r\n")} {
-		create("secret", writeFile(t, "token", content)).says(t, exit.OK, "")
+		create("secret", fixture.File(t, "token", content)).says(t, exit.OK, "")
 		mortarmq(t, content, "hash-token").want(t, exit.OK, digest)
 	}
-	create("\x80\x00\xff", writeFile(t, "token", "\x80\x00\xff\n")).says(t, exit.OK, "")
-	create("secret", writeFile(t, "token", utf16File("secret")+"x")).says(t, exit.Usage, "save it as UTF-8")
-	create("secret", writeFile(t, "token", "")).says(t, exit.Refused, "is empty")
-	file := writeFile(t, "token", "old\nsecret\n")
+	create("\x80\x00\xff", fixture.File(t, "token", "\x80\x00\xff\n")).says(t, exit.OK, "")
+	create("secret", fixture.File(t, "token", utf16File("secret")+"x")).says(t, exit.Usage, "save it as UTF-8")
+	create("secret", fixture.File(t, "token", "")).says(t, exit.Refused, "is empty")
+	file := fixture.File(t, "token", "old\nsecret\n")
 	create("secret", file).says(t, exit.Refused, "must have one line")
 	if err := os.Truncate(file, 3<<30); err != nil {
 		t.Fatal(err)

@@ -8,8 +8,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,17 +15,9 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
-
-func writeFile(t *testing.T, name, content string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
 
 // startBroker is newBroker for a serial test. It puts the address in the environment.
 func startBroker(t *testing.T, partitions uint16) *fakebroker.Broker {
@@ -94,7 +84,7 @@ func TestPubSub_FileComesBackByteForByte(t *testing.T) {
 			startBroker(t, 1)
 			var r result
 			if source == "file" {
-				r = mortarmq(t, "", "pub", "t", "--json", "--file", writeFile(t, "lines", text))
+				r = mortarmq(t, "", "pub", "t", "--json", "--file", fixture.File(t, "lines", text))
 			} else {
 				r = mortarmq(t, text, "pub", "t", "--json")
 			}
@@ -192,7 +182,7 @@ func (s *slowReader) Read(p []byte) (int, error) {
 func TestPub_LostBrokerExitsWith3AndTheCount(t *testing.T) {
 	t.Parallel()
 	b, addr := newBroker(t, 1)
-	var stdout, stderr lockedBuffer
+	var stdout, stderr fixture.Buffer
 	in := &slowReader{when: 100, at: b.Crash}
 	args := []string{"pub", "t", "-s", addr, "--json", "--timeout", "3s"}
 	code := run(t.Context(), args, in, &stdout, &stderr)
@@ -211,7 +201,7 @@ func TestPub_LostBrokerExitsWith3AndTheCount(t *testing.T) {
 func TestPub_InterruptReportsWhatIsAcknowledged(t *testing.T) {
 	startBroker(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
-	var stdout, stderr lockedBuffer
+	var stdout, stderr fixture.Buffer
 	code := run(ctx, []string{"pub", "t", "--json"}, &slowReader{when: 50, at: cancel}, &stdout, &stderr)
 	var row pubRow
 	if err := json.Unmarshal([]byte(stdout.String()), &row); err != nil {
@@ -224,7 +214,7 @@ func TestPub_InterruptReportsWhatIsAcknowledged(t *testing.T) {
 
 func TestPub_OutputThatCannotBeWrittenExitsWith1(t *testing.T) {
 	startBroker(t, 1)
-	var stderr lockedBuffer
+	var stderr fixture.Buffer
 	code := run(t.Context(), []string{"pub", "t", "v"}, nil, failingWriter{}, &stderr)
 	if said := stderr.String(); code != exit.Local || strings.Contains(said, "--server") || !strings.Contains(said, "1 of the 1 messages") {
 		t.Errorf("exit code %d: %s", code, said)
@@ -244,7 +234,7 @@ func TestSub_InterruptAcknowledgesWhatWasPrinted(t *testing.T) {
 	mortarmq(t, "1\n2\n3\n", "pub", "t")
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &cancelingWriter{after: "3\n", cancel: cancel}
-	var stderr lockedBuffer
+	var stderr fixture.Buffer
 	if code := run(ctx, []string{"sub", "t", "--group", "g"}, nil, out, &stderr); code != exit.OK {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
@@ -261,7 +251,7 @@ func TestSub_ReportsUncommittedLastAcks(t *testing.T) {
 	b, addr := newBroker(t, 1)
 	mortarmq(t, "1\n2\n3\n", "pub", "t", "-s", addr)
 	out := &cancelingWriter{after: "3\n", cancel: b.Crash}
-	var stderr lockedBuffer
+	var stderr fixture.Buffer
 	args := []string{"sub", "t", "-s", addr, "--group", "g", "--count", "3"}
 	if code := run(t.Context(), args, nil, out, &stderr); code != exit.Unreachable ||
 		!strings.Contains(stderr.String(), "may be delivered again") || strings.Contains(stderr.String(), "--") {
@@ -287,7 +277,7 @@ func (w *cancelingWriter) Write(p []byte) (int, error) {
 func TestSub_NothingIsAcknowledgedThatWasNotWritten(t *testing.T) {
 	startBroker(t, 1)
 	mortarmq(t, "1\n2\n3\n", "pub", "t")
-	var stderr lockedBuffer
+	var stderr fixture.Buffer
 	if code := run(t.Context(), []string{"sub", "t", "--group", "g"}, nil, failingWriter{}, &stderr); code != exit.Local {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
@@ -325,9 +315,9 @@ func TestSub_ExitEmptyEndsWhenEverythingIsAcknowledged(t *testing.T) {
 		fmt.Fprintf(&want, "line %d\n", i)
 	}
 	mortarmq(t, want.String(), "pub", "t")
-	var out lockedBuffer
+	var out fixture.Buffer
 	exitEmptyAdmin(t, []uint64{n}, func() []uint64 { return []uint64{uint64(strings.Count(out.String(), "\n"))} })
-	var stderr lockedBuffer
+	var stderr fixture.Buffer
 	code := run(t.Context(), []string{"sub", "t", "--group", "g", "--exit-empty"}, nil, &out, &stderr)
 	if code != exit.OK || out.String() != want.String() {
 		t.Errorf("exit code %d, %d bytes, errors %s", code, len(out.String()), stderr.String())

@@ -8,13 +8,13 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -27,7 +27,7 @@ type result struct {
 // mortarmq runs a command line.
 func mortarmq(t *testing.T, stdin string, args ...string) result {
 	t.Helper()
-	var stdout, stderr lockedBuffer
+	var stdout, stderr fixture.Buffer
 	ctx, cancel := context.WithTimeout(t.Context(), await.Limit)
 	defer cancel()
 	code := run(ctx, args, strings.NewReader(stdin), &stdout, &stderr)
@@ -40,24 +40,6 @@ func (r result) want(t *testing.T, code int, stdout string) {
 	if r.code != code || r.stdout != stdout {
 		t.Errorf("exit code %d, want %d; output %q, want %q; errors:\n%s", r.code, code, r.stdout, stdout, r.stderr)
 	}
-}
-
-// lockedBuffer may be read while it is written to.
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 func TestRun_BadArgumentsExitWith2(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // onTerminal returns what write sends to a pseudo-terminal.
@@ -25,7 +26,7 @@ func onTerminal(t *testing.T, write func(terminal *os.File)) string {
 
 func TestTerminal_NamesAreEscapedOnBothStreamsButNotInPipes(t *testing.T) {
 	const name = "a\u202eb"
-	damaged := writeFile(t, name, "MMQS")
+	damaged := fixture.File(t, name, "MMQS")
 	command := func(args ...string) func(io.Writer) {
 		return func(w io.Writer) { run(t.Context(), args, strings.NewReader(""), w, w) }
 	}
@@ -69,7 +70,7 @@ func TestDelete_AsksOnATerminal(t *testing.T) {
 	answering := func(answer, command string) result {
 		keyboard, terminal := clitest.OpenTerminal(t)
 		fmt.Fprintln(keyboard, answer)
-		var stdout, stderr lockedBuffer
+		var stdout, stderr fixture.Buffer
 		code := run(t.Context(), strings.Fields(command), terminal, &stdout, &stderr)
 		return result{code, stdout.String(), stderr.String()}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -182,7 +183,7 @@ func TestTopics_InvalidNameIsRefused(t *testing.T) {
 func TestToken_ComesFromFlagFileOrEnvironment(t *testing.T) {
 	b := startTopicBroker(t, "secret")
 	t.Setenv(invocation.EnvServer, b.addr)
-	file := writeFile(t, "token", "secret\n")
+	file := fixture.File(t, "token", "secret\n")
 	wrong := mortarmq(t, "", "topics", "create", "t")
 	wrong.want(t, exit.Refused, "")
 	if !strings.Contains(wrong.stderr, "AUTH_FAILED") {

@@ -18,7 +18,12 @@ import (
 // corruptMessage damages a numbered message in a node's segments beyond single-bit correction.
 func (c *trio) corruptMessage(id replica.NodeID, topic uint16, n int) {
 	c.t.Helper()
-	value := numbered(topic, n, 1000).Value
+	c.corruptValue(id, numbered(topic, n, 1000).Value, 100)
+}
+
+// corruptValue overwrites three bytes of the message that begins with value, at an offset in that message.
+func (c *trio) corruptValue(id replica.NodeID, value []byte, offset int) {
+	c.t.Helper()
 	for _, path := range c.topicFiles(id, "*/*.mqs") {
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -26,12 +31,12 @@ func (c *trio) corruptMessage(id replica.NodeID, topic uint16, n int) {
 		}
 		if at := bytes.Index(b, value); at >= 0 {
 			for i := range 3 {
-				damage(c.t, path, func([]byte) int { return at + 100 + i })
+				damage(c.t, path, func([]byte) int { return at + offset + i })
 			}
 			return
 		}
 	}
-	c.t.Fatalf("node %d has no message %d", id, n)
+	c.t.Fatalf("node %d has no message %.32q", id, value)
 }
 
 // reportDamage quarantines the only partition of a stopped node, as a scrub would have.

@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
-	"os"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
@@ -12,24 +10,6 @@ import (
 )
 
 const largeMessageBytes = 200_000
-
-// corruptLargeMessage overwrites three bytes of a large numbered message, at an offset in its value.
-func (c *trio) corruptLargeMessage(id replica.NodeID, topic uint16, n, offset int) {
-	c.t.Helper()
-	for _, path := range c.topicFiles(id, "*/*.mqs") {
-		b, err := os.ReadFile(path)
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		if at := bytes.Index(b, numbered(topic, n, largeMessageBytes).Value[:64]); at >= 0 {
-			for i := range 3 {
-				damage(c.t, path, func([]byte) int { return at + offset + i })
-			}
-			return
-		}
-	}
-	c.t.Fatalf("node %d has no message %d", id, n)
-}
 
 func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T) {
 	t.Parallel()
@@ -66,7 +46,7 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 			}
 			for id, places := range d.damage {
 				for _, p := range places {
-					c.corruptLargeMessage(id, topic, p.message, p.offset)
+					c.corruptValue(id, numbered(topic, p.message, largeMessageBytes).Value[:64], p.offset)
 				}
 			}
 			c.reportDamage(3)

@@ -121,7 +121,7 @@ func (s *broadcastStore) Expire(int, *wal.Expiry)                            {}
 func (s *broadcastStore) Trim(uint16, uint16, wal.Sequence)                  {}
 func (s *broadcastStore) Read(_ int, req *wal.ReadRequest) {
 	if records := s.stored[req.Stream.Partition]; int(req.From) <= len(records) {
-		req.Chunk = newChunk(s.t, s.pool, req.Stream, records[req.From-1:])
+		req.Chunk = wal.NewTestChunk(s.pool, req.Stream, records[req.From-1:])
 	}
 	s.c.ReadDone(req)
 }

@@ -70,7 +70,7 @@ func (s *memoryStore) Read(_ int, req *wal.ReadRequest) {
 	if req.Keys != nil {
 		req.Keys.Next, req.Keys.ScanTo = req.From, max(req.From, log.end(req.Stream))
 	} else if first >= 0 {
-		req.Chunk = newChunk(s.b.t, s.b.pool, req.Stream, records[first:first+1])
+		req.Chunk = wal.NewTestChunk(s.b.pool, req.Stream, records[first:first+1])
 	}
 	req.Done(req) // it only queues the result
 }

@@ -104,12 +104,6 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 // LastTopic returns the highest topic id that the replayed metadata has assigned.
 func (c *Coordinator) LastTopic() uint16 { return c.meta.LastTopic() }
 
-// TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id. It returns false while
-// the metadata is quarantined.
-func (c *Coordinator) TopicDeleted(id uint16) bool {
-	return c.nodeStatus.quarantineReason == "" && c.meta.TopicDeleted(id)
-}
-
 // Epoch sets the leader epoch in which the broker starts.
 func (c *Coordinator) Epoch(e wal.Epoch) {
 	c.nodeStatus.epoch = e

@@ -33,7 +33,7 @@ func (s retentionStore) Trim(topic, partition uint16, first wal.Sequence) {
 func (s retentionStore) Read(_ int, req *wal.ReadRequest) {
 	a, p := s.a, req.Stream.Partition
 	if from := max(req.From, a.first[p], 1); int(from) <= len(a.stored[p]) {
-		req.Chunk = newChunk(a.t, a.pool, req.Stream, a.stored[p][from-1:])
+		req.Chunk = wal.NewTestChunk(a.pool, req.Stream, a.stored[p][from-1:])
 	}
 	a.c.ReadDone(req)
 }

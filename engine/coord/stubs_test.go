@@ -5,13 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/mortarmq/mortarmq/engine/delivery"
 	"github.com/mortarmq/mortarmq/engine/port"
@@ -467,26 +465,4 @@ func (b *bench) want(what, got, prefix string) {
 	if !strings.HasPrefix(got, prefix) {
 		b.t.Errorf("%s: got %q, want %q", what, got, prefix)
 	}
-}
-
-// newChunk makes a chunk as the store does; its memory is a private matter of package wal.
-func newChunk(t testing.TB, pool *ring.Pool, stream wal.StreamID, records []wal.Record) *wal.Chunk {
-	size := 0
-	for i := range records {
-		size += wal.RecordSize(len(records[i].Key), len(records[i].Value))
-	}
-	slab := pool.Get(size)
-	if slab == nil {
-		t.Fatal("no memory for a chunk")
-	}
-	data := slab.Bytes()[:size]
-	off := 0
-	for i := range records {
-		off += wal.PutRecord(data[off:], &records[i])
-	}
-	c := &wal.Chunk{Stream: stream, First: records[0].Sequence, Count: int(records[len(records)-1].Last() - records[0].Sequence + 1)}
-	v := reflect.ValueOf(c).Elem()
-	*(**ring.Slab)(unsafe.Pointer(v.FieldByName("slab").UnsafeAddr())) = slab
-	*(*[]byte)(unsafe.Pointer(v.FieldByName("data").UnsafeAddr())) = data
-	return c
 }

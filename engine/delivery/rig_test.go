@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"sync/atomic"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
@@ -363,7 +361,7 @@ func (r *rig) serve(req *wal.ReadRequest) {
 			records = append(records, rec)
 		}
 		if len(records) > 0 {
-			req.Chunk = newChunk(r.t, r.pool, req.Stream, records)
+			req.Chunk = wal.NewTestChunk(r.pool, req.Stream, records)
 		}
 	}
 }
@@ -633,27 +631,4 @@ func (c *fakeClient) wantResponse(req uint64, want error) {
 	if got := c.response(req); !errors.Is(got, want) || (want == nil) != (got == nil) {
 		c.rig.t.Fatalf("request %d was answered with %v, want %v", req, got, want)
 	}
-}
-
-// newChunk makes a chunk as the store does; its memory is a private matter of package wal.
-func newChunk(t testing.TB, pool *ring.Pool, stream wal.StreamID, records []wal.Record) *wal.Chunk {
-	size := 0
-	for i := range records {
-		size += wal.RecordSize(len(records[i].Key), len(records[i].Value))
-	}
-	slab := pool.Get(size)
-	if slab == nil {
-		t.Fatal("no memory for a chunk")
-	}
-	data := slab.Bytes()[:size]
-	off := 0
-	for i := range records {
-		off += wal.PutRecord(data[off:], &records[i])
-	}
-	c := &wal.Chunk{Stream: stream, First: records[0].Sequence}
-	c.Count = int(records[len(records)-1].Last()-c.First) + 1
-	v := reflect.ValueOf(c).Elem()
-	*(**ring.Slab)(unsafe.Pointer(v.FieldByName("slab").UnsafeAddr())) = slab
-	*(*[]byte)(unsafe.Pointer(v.FieldByName("data").UnsafeAddr())) = data
-	return c
 }

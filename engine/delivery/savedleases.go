@@ -77,7 +77,7 @@ func (k leaseSaver) saveAll(done func(error)) {
 		d.service.noteProgressOf(d)
 		if rd := d.service.groups.readerOf(cur.Key()); rd != nil && rd.group.savesLeases() &&
 			d.service.state.servesConsumers() {
-			saved += k.savedLeasesOf(rd).SaveAllWithGrace(func(member uint64) time.Duration {
+			saved += k.savedLeasesOf(rd).SaveAll(func(member uint64) time.Duration {
 				return k.graceOf(rd.group, member)
 			})
 		}
@@ -111,7 +111,7 @@ func (k leaseSaver) saveRenewedIfStopping(rd *groupReader, seq ledger.Sequence) 
 	if grace == 0 {
 		return ledger.Renewed
 	}
-	k.savedLeasesOf(rd).SaveWithGrace(seq, grace)
+	k.savedLeasesOf(rd).Save(seq, grace)
 	return ledger.Settling
 }
 

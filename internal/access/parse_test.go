@@ -3,12 +3,12 @@ package access
 import (
 	"crypto/sha256"
 	"fmt"
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func digestOf(token string) string { return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(token))) }
@@ -39,10 +39,7 @@ func TestLoad_ReadsTheFileAsEditorsSaveIt(t *testing.T) {
 		"plain": text, "BOM and CRLF": "\uFEFF" + strings.ReplaceAll(text, "\n", "\r\n"), "UTF-16": string(wide),
 		"digest in upper case": strings.Replace(text, digestOf("b"), strings.ToUpper(digestOf("b")), 1),
 	} {
-		path := filepath.Join(t.TempDir(), "users.json")
-		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		path := fixture.File(t, "users.json", content)
 		if got, err := Load(path); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v", name, got, err)
 		}

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
@@ -47,8 +47,7 @@ func (r *records) want(t *testing.T, text string) {
 
 func TestSecret_FollowsItsFileUnlessThatIsUnusable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		path := filepath.Join(t.TempDir(), "token")
-		check(t, os.WriteFile(path, []byte("first\n"), 0o600))
+		path := fixture.File(t, "token", "first\n")
 		var log records
 		f, err := OpenSecret(Source{"--token-file", path}, nil, log.logger())
 		check(t, err)

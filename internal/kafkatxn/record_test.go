@@ -2,11 +2,12 @@ package kafkatxn
 
 import (
 	"bytes"
-	"encoding/hex"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // frozenRecord is stored data. Never regenerate it.
@@ -17,15 +18,7 @@ const frozenRecord = "01 0102030405060708 0009 1112131415161718 0008 0000ea60 00
 const frozenRecordV2 = "02 0102030405060708 0009 1112131415161718 0008 0000ea60 0000018000000001 0000000000000005" +
 	"01 03 00000003 616e6e 00000001 6b 00000002 7631 0000000000000007"
 
-func frozen(t testing.TB) []byte { return unhex(t, frozenRecord) }
-
-func unhex(t testing.TB, text string) []byte {
-	value, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return value
-}
+func frozen(t testing.TB) []byte { return fixture.Hex(t, frozenRecord) }
 
 func TestRecord_FrozenBytes(t *testing.T) {
 	want := idRecord{
@@ -37,7 +30,7 @@ func TestRecord_FrozenBytes(t *testing.T) {
 		t.Errorf("decoded %+v: %v", got, err)
 	}
 	want.epochRaisedByEnd, want.stagedOffsets[0].stageOrder = true, 7
-	value := unhex(t, frozenRecordV2)
+	value := fixture.Hex(t, frozenRecordV2)
 	got, err := decodeRecord(value)
 	if err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(got.encode(), value) {
 		t.Errorf("version 2 decodes to %+v: %v", got, err)
@@ -68,7 +61,7 @@ func TestRecord_RefusesDamage(t *testing.T) {
 // What decodes must encode to the same bytes, or from version 1 to the same record.
 func FuzzRecord(f *testing.F) {
 	f.Add(frozen(f))
-	f.Add(unhex(f, frozenRecordV2))
+	f.Add(fixture.Hex(f, frozenRecordV2))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		r, err := decodeRecord(value)
 		if err != nil {

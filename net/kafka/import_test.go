@@ -281,12 +281,7 @@ func TestImport_GapsSurviveRestartIndexingPurgeAndCompaction(t *testing.T) {
 	}
 }
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var noError = harness.Check
 
 // The tail holds 1 MiB, so the first messages are read from segments that this process has written.
 func TestImport_NoGapIsSentFromAFile(t *testing.T) {

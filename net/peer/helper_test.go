@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/cluster/peerwire"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // testSecret is what the nodes of the tests share.
@@ -185,25 +186,7 @@ type node struct {
 	*Transport
 	rec  *recorder
 	id   replica.NodeID
-	logs *logBuffer
-}
-
-// logBuffer keeps what was logged.
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
+	logs *fixture.Buffer
 }
 
 // listen returns a listener on loopback.
@@ -240,7 +223,7 @@ func newNodes(t *testing.T, n int, change func(o *Options)) []*node {
 
 func startNode(t *testing.T, id replica.NodeID, l net.Listener, peers map[replica.NodeID]string, change func(o *Options)) *node {
 	t.Helper()
-	n := &node{rec: newRecorder(), id: id, logs: new(logBuffer)}
+	n := &node{rec: newRecorder(), id: id, logs: new(fixture.Buffer)}
 	o := Options{
 		Self: id, Listener: l, Peers: peers, Secret: testSecret, Handler: n.rec,
 		Identity: func() Identity { return testIdentity },

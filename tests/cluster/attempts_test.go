@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // Messages that failed under one leader get the rest of their attempts under the next one, and no others; the one that the
@@ -28,7 +29,7 @@ func TestKilledLeader_AttemptsGoOnWhereTheyWere(t *testing.T) {
 	failed := map[uint64]int{}
 	// next takes a message and checks that it comes with the failures that it has.
 	next := func() *client.Message {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if int(m.Attempt) != failed[m.Sequence]+1 {
 			t.Fatalf("message %d comes as attempt %d after %d failures", m.Sequence, m.Attempt, failed[m.Sequence])
 		}
@@ -78,7 +79,7 @@ func TestKilledLeader_AttemptsGoOnWhereTheyWere(t *testing.T) {
 	})
 	var letters []uint64
 	for range open {
-		m := receive(t, d)
+		m := site.Receive(t, d)
 		var e deadletter.Envelope
 		if _, err := e.Decode(m.Value); err != nil {
 			t.Fatal(err)

@@ -49,7 +49,7 @@ func (r *rig) join(c *client.Client, group string, opts client.ConsumerOptions) 
 func acknowledge(t *testing.T, k *client.Consumer, first, last uint64) {
 	t.Helper()
 	for want := first; want <= last; want++ {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if m.Sequence != want || m.Attempt != 1 || !strings.HasPrefix(string(m.Value[:10]), fmt.Sprintf("m-%d", want-1)) {
 			t.Fatalf("got sequence %d, attempt %d, value %.10q in place of sequence %d", m.Sequence, m.Attempt, m.Value, want)
 		}
@@ -161,7 +161,7 @@ func TestBacklog_FromAFollowerHoldsDelayedMessagesBack(t *testing.T) {
 		return r.offloaded(func() {
 			k := r.join(c, group, client.ConsumerOptions{})
 			acknowledge(t, k, 1, backlogMessages)
-			if m := receive(t, k); m.Sequence != backlogMessages+2 {
+			if m := site.Receive(t, k); m.Sequence != backlogMessages+2 {
 				t.Errorf("sequence %d follows the backlog", m.Sequence)
 			}
 			r.do("leave", k.Close)
@@ -188,7 +188,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 				return err
 			})
 			for range acked {
-				r.do("acknowledge", receive(t, k).AckSync)
+				r.do("acknowledge", site.Receive(t, k).AckSync)
 			}
 			r.publish(c, "t", "marker", 1, 100) // every node that has it has the ACKs
 			r.awaitStored("t", messages+3)
@@ -202,7 +202,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 			for _, k := range []*client.Consumer{k, newcomer} {
 				acknowledge(t, k, acked+1, messages)
 				for range 2 {
-					m := receive(t, k)
+					m := site.Receive(t, k)
 					if m.Sequence == messages+1 || (m.Sequence == messages+2 && time.Since(m.StoredAt()) < 5*time.Second) {
 						t.Errorf("delayed message %d came early", m.Sequence)
 					}
@@ -226,7 +226,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 			// Nothing was recorded, so the next leader delivers it all again.
 			r.Launch(others(left)[0])
 			for again := map[uint64]bool{}; len(again) < messages-acked+2; {
-				m := receive(t, k)
+				m := site.Receive(t, k)
 				if m.Sequence <= acked || m.Sequence == messages+1 {
 					t.Fatalf("sequence %d was delivered", m.Sequence)
 				}

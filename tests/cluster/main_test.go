@@ -5,11 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -44,17 +41,6 @@ func start(t *testing.T, config site.Config) *rig {
 	r := prepare(t, site.Options{Config: config})
 	r.Start()
 	return r
-}
-
-// script writes a shell script and returns its path.
-func script(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mortard")
-	// A concurrent fork would keep the file open for writing, and running it would fail with ETXTBSY.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	harness.Check(t, os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o700))
-	return path
 }
 
 // do fails the test where f does not succeed in time.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -197,17 +197,14 @@ func startInNamespaces(t *testing.T) (*rig, *namespaces) {
 			t.Skipf("network namespaces are not permitted here (%v): partitions in TestPartition go through a proxy and need none", err)
 		}
 	}
-	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte("of a test, nobody else's"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	secret := fixture.File(t, "secret", "of a test, nobody else's")
 	digest := sha256.Sum256([]byte(token))
 	r := prepare(t, site.Options{Config: shortLease(site.Config{
 		"lease_ms": 3000, "quorum_timeout_ms": 3000, // the topic is declared without a retry
 		"peer_secret_file": secret, "auth_token_digests": []string{hex.EncodeToString(digest[:])},
 	})})
 	for i, node := range r.Nodes {
-		node.Binary = script(t, fmt.Sprintf(`exec ip netns exec %s '%s' "$@"`, n.name(i), node.Binary))
+		node.Binary = fixture.Script(t, fmt.Sprintf(`exec ip netns exec %s '%s' "$@"`, n.name(i), node.Binary))
 		node.ClientAddr, node.PeerAddr, node.AdminAddr = n.host(i)+":7188", n.host(i)+":7189", n.host(i)+":7190"
 	}
 	for i := range r.Nodes {

@@ -70,7 +70,7 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 		return err
 	})
 	// The broker may send what the window allows; all the rest comes while nothing can be committed.
-	first := receive(t, k)
+	first := site.Receive(t, k)
 	leader := r.alone()
 	// Health follows the lease's clock, so it changes a moment earlier. A publish in between could commit later.
 	await.True(t, "the leader stops writing", func() bool {
@@ -98,7 +98,7 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 		t.Error(err)
 	}
 	for want := first.Sequence + 1; want <= messages; want++ {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if err := m.Ack(); err != nil || m.Sequence != want {
 			t.Fatalf("sequence %d came in place of %d (%v)", m.Sequence, want, err)
 		}
@@ -121,7 +121,7 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 	r.Leader(leader, back)
 	r.publish(c, "t", "resumed", 10, 100)
 	for resumed := 0; resumed < 10; {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if strings.HasPrefix(string(m.Value), "resumed") {
 			resumed++
 		} else {
@@ -141,21 +141,6 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 		t.Errorf("mortarmq_quorum_state is still %s", state)
 	}
 	r.do("leave", k.Close)
-}
-
-// receive takes a message.
-func receive(t *testing.T, k *client.Consumer) *client.Message {
-	t.Helper()
-	select {
-	case m, ok := <-k.Messages():
-		if !ok {
-			t.Fatalf("the consumer ended: %v", k.Err())
-		}
-		return m
-	case <-time.After(await.Limit):
-		t.Fatal("no message comes")
-	}
-	return nil
 }
 
 // The leader is stopped for longer than its lease: what it finds in its sockets when it goes on is not acknowledged.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
@@ -61,7 +62,7 @@ func TestResources_ANewNodeFollowsTheShardsOfItsCluster(t *testing.T) {
 func TestResources_SegmentFilesLeaveClientsTheirDescriptors(t *testing.T) {
 	t.Parallel()
 	const limit, partitions = 384, 300
-	limited := script(t, fmt.Sprintf(`ulimit -n %d && exec '%s' "$@"`, limit, site.Mortard()))
+	limited := fixture.Script(t, fmt.Sprintf(`ulimit -n %d && exec '%s' "$@"`, limit, site.Mortard()))
 	d := site.Start(t, site.Options{Mortard: limited, Env: hostCores, Config: site.Config{"event_loops": 1}}).Broker()
 	allowed := resource(t, d, "max_connections")
 	r := &rig{t: t}

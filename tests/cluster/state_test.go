@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // what every node tells of topics, groups and the leader: the members' connections and what runs from a process's start are
@@ -70,7 +71,7 @@ func TestState_EveryNodeTellsOfTopicsGroupsAndTheLeader(t *testing.T) {
 		return err
 	})
 	for range 5 {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		r.do("acknowledge", m.AckSync)
 	}
 	r.publish(c, "t", "more", 20, 100)

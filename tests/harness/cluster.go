@@ -113,9 +113,6 @@ func (c *Cluster) Node(i int) *Daemon { return c.nodes[i].Daemon() }
 // DataDir returns a node's data directory.
 func (c *Cluster) DataDir(i int) string { return c.nodes[i].DataDir }
 
-// ClientAddr returns the address of a node's client port. Any goroutine.
-func (c *Cluster) ClientAddr(i int) string { return c.nodes[i].ClientAddr }
-
 // Addrs returns the client addresses of all nodes, separated by commas. Any goroutine.
 func (c *Cluster) Addrs() string { return c.nodes.Addrs() }
 
@@ -124,11 +121,6 @@ func (c *Cluster) KafkaAddrs() string { return c.nodes.KafkaAddrs() }
 
 // AdminAddrs returns the admin addresses of all nodes, separated by commas. Any goroutine.
 func (c *Cluster) AdminAddrs() string { return c.nodes.AdminAddrs() }
-
-// Await polls a node's /healthz until it says what is wanted; an error quotes the last answer and the node's log.
-func (c *Cluster) Await(ctx context.Context, i int, what string, wanted func(ok bool, state string) bool) error {
-	return c.wait(func() error { return c.nodes[i].Await(ctx, what, wanted) })
-}
 
 // wait lets only the caller's context end a wait, since a benchmark's recovery may outlast await.Limit.
 func (c *Cluster) wait(limited func() error) error {
@@ -158,9 +150,6 @@ func (c *Cluster) Leader(ctx context.Context, nodes ...int) (leader int, err err
 
 // Crashed returns an error if a node has ended by itself.
 func (c *Cluster) Crashed() error { return c.nodes.Crashed() }
-
-// CheckSums is Daemon.CheckSums for the node that leads. It is nil where none does, or leads no more when it is asked again.
-func (c *Cluster) CheckSums() error { return c.nodes.CheckSums() }
 
 // Close kills what runs.
 func (c *Cluster) Close() { c.nodes.Kill() }

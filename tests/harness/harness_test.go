@@ -10,21 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
-func script(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mortard")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 func TestStart_ReportsExitCodeAndLogOfAProcessThatEnds(t *testing.T) {
-	_, err := Start(t.Context(), Options{Binary: script(t, "echo bad luck; exit 3"), DataDir: filepath.Join(t.TempDir(), "data")})
+	_, err := Start(t.Context(), Options{Binary: fixture.Script(t, "echo bad luck; exit 3"), DataDir: filepath.Join(t.TempDir(), "data")})
 	var start *StartError
 	if !errors.As(err, &start) {
 		t.Fatalf("got %v", err)
@@ -35,7 +27,7 @@ func TestStart_ReportsExitCodeAndLogOfAProcessThatEnds(t *testing.T) {
 }
 
 func TestStart_KillsAProcessThatNeverBecomesReady(t *testing.T) {
-	_, err := Start(t.Context(), Options{Binary: script(t, "exec sleep 60"), DataDir: filepath.Join(t.TempDir(), "data"), ReadyTimeout: 20 * time.Millisecond})
+	_, err := Start(t.Context(), Options{Binary: fixture.Script(t, "exec sleep 60"), DataDir: filepath.Join(t.TempDir(), "data"), ReadyTimeout: 20 * time.Millisecond})
 	var start *StartError
 	if !errors.As(err, &start) || start.ExitCode != -1 || !strings.Contains(err.Error(), "not ready") {
 		t.Fatalf("got %v", err)

@@ -6,10 +6,8 @@ import (
 	"path/filepath"
 )
 
-// Move gives a stopped node new client and peer addresses for its next Launch, and writes them into the configuration files of the other nodes.
-func (c *Cluster) Move(i int) error { return c.nodes.Move(i) }
-
-// Move is Cluster.Move.
+// Move gives a stopped node new client and peer addresses for its next Launch, and writes them into the configuration
+// files of the other nodes.
 func (ns Nodes) Move(i int) error {
 	ns[i].ClientAddr, ns[i].PeerAddr = LastingAddr(), LastingAddr()
 	for other := range ns {
@@ -26,11 +24,6 @@ func (ns Nodes) Move(i int) error {
 }
 
 // EditConfig replaces the configuration file of a node that has been launched. The next Launch overwrites it.
-func (c *Cluster) EditConfig(i int, edit func(config map[string]any)) error {
-	return c.nodes[i].EditConfig(edit)
-}
-
-// EditConfig is Cluster.EditConfig for one node.
 func (n *Node) EditConfig(edit func(config map[string]any)) error {
 	path := filepath.Clean(n.DataDir) + ".json"
 	text, err := os.ReadFile(path)

@@ -3,10 +3,8 @@ package harness
 import (
 	"bufio"
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"sort"
 	"strconv"
@@ -78,20 +76,11 @@ func (d *Daemon) lacksGroup(topic, group string) bool {
 
 // GroupStats returns the numbers of one group from /stats.
 func (d *Daemon) GroupStats(topic, group string) (GroupSums, error) {
-	body, err := d.get("/stats?" + url.Values{"topic": {topic}, "group": {group}}.Encode())
+	g, err := d.GroupState(topic, group)
 	if err != nil {
 		return GroupSums{}, err
 	}
-	var stats struct {
-		Groups []GroupSums `json:"groups"`
-	}
-	if err := json.Unmarshal(body, &stats); err != nil {
-		return GroupSums{}, fmt.Errorf("/stats: %w", err)
-	}
-	if len(stats.Groups) != 1 {
-		return GroupSums{}, fmt.Errorf("/stats has %d groups %s of topic %s", len(stats.Groups), group, topic)
-	}
-	return stats.Groups[0], nil
+	return g.GroupSums, nil
 }
 
 // metricSums collects the groups' metrics.

@@ -87,16 +87,6 @@ func Check(t testing.TB, err error) {
 	}
 }
 
-// Await polls done until it reports true, and ends the test if that takes longer than limit.
-func Await(t testing.TB, limit time.Duration, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // Eventually retries attempt until it succeeds, and ends the test with its error if that takes longer than limit.
 func Eventually(t testing.TB, limit time.Duration, attempt func() error) {
 	t.Helper()

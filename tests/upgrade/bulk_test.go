@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 const (
@@ -115,7 +116,7 @@ func (b *bulkTopic) verify() {
 	k, err := c.NewConsumer(bounded(t), "bulk", "audit", client.ConsumerOptions{})
 	check(t, err)
 	for sequence := uint64(1); sequence <= b.last; sequence++ {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if m.Sequence != sequence || !bytes.Equal(m.Value, bulkMessage(sequence)) {
 			t.Fatalf("message %d is missing or has changed: got sequence %d", sequence, m.Sequence)
 		}

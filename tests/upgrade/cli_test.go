@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // A step is a command, the exit code that it has in the release, and the columns of its output (from 0) that differ between runs.
@@ -327,10 +328,10 @@ func seedDeadLetters(d *deployment) {
 	k, err := d.dial().NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	for i := range uint64(2) {
-		check(t, receive(t, k).Nack(protocol.NackReject))
+		check(t, site.Receive(t, k).Nack(protocol.NackReject))
 		d.awaitGroup("jobs", "workers", 0, i+1)
 	}
-	check(t, receive(t, k).AckSync(bounded(t)))
+	check(t, site.Receive(t, k).AckSync(bounded(t)))
 }
 
 func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 const (
@@ -248,7 +249,7 @@ func (ds *dataset) consume(c *client.Client, group string, n int, handle func(*c
 	k, err := c.NewConsumer(bounded(t), ds.topic, group, client.ConsumerOptions{CreditBytes: 16 << 20})
 	check(t, err)
 	for range n {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if want := ds.message(m.Partition, m.Sequence); !bytes.Equal(m.Key, want.Key) || !bytes.Equal(m.Value, want.Value) {
 			t.Fatalf("group %s, message %d/%d: the key or value has changed", group, m.Partition, m.Sequence)
 		}
@@ -256,16 +257,4 @@ func (ds *dataset) consume(c *client.Client, group string, n int, handle func(*c
 			t.Fatalf("group %s, message %d/%d: %v", group, m.Partition, m.Sequence, err)
 		}
 	}
-}
-
-func receive(t *testing.T, k *client.Consumer) (m *client.Message) {
-	t.Helper()
-	select {
-	case m = <-k.Messages():
-	case <-bounded(t).Done():
-	}
-	if m == nil {
-		t.Fatalf("an expected message of %s was not delivered (consumer error: %v)", k.Topic().Name, k.Err())
-	}
-	return m
 }

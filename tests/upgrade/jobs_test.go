@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // A jobQueue is a topic and a work queue of the same name, whose leases outlast a test.
@@ -179,7 +180,7 @@ func cancelJobs(q jobQueue) func(plannedChange) {
 		q.publish("last")
 		var got []string
 		for k := q.join(); !slices.Contains(got, "last"); {
-			m := receive(q.t, k)
+			m := site.Receive(q.t, k)
 			got = append(got, string(m.Value))
 			check(q.t, m.AckSync(bounded(q.t)))
 		}
@@ -224,7 +225,7 @@ func fillTheOnlySlot(take jobWorker) func(jobQueue) func(plannedChange) {
 				q.cancelFirst(runningJob, refusal)
 				finish()
 			}
-			if m := receive(q.t, rival); keepsJob && string(m.Value) == runningJob {
+			if m := site.Receive(q.t, rival); keepsJob && string(m.Value) == runningJob {
 				q.t.Errorf("in %s, a second worker got the job that was running", q.name)
 			}
 			q.awaitLimit(q.name, q.name, "max_in_flight", 1)

@@ -4,8 +4,6 @@ package upgrade
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -13,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // Each version is the home of the other. The controller is stopped meanwhile, because it would repair what a broker
@@ -66,8 +65,7 @@ type kafkaCluster struct {
 func startKafkaCluster(t *testing.T, release *version) *kafkaCluster {
 	f := startFleet(t, release, standalone, standalone)
 	c := &kafkaCluster{fleet: f, home: f.groups[0], secondary: f.groups[1], metadata: map[string]surface{}}
-	tokenFile := filepath.Join(t.TempDir(), "home.token")
-	check(t, os.WriteFile(tokenFile, []byte(strings.Repeat("link", 16)), 0o600))
+	tokenFile := fixture.File(t, "home.token", strings.Repeat("link", 16))
 	for _, g := range f.groups {
 		g.Nodes[0].Config["home_token_file"] = tokenFile
 		g.restart(0, release)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 // Each version stops while two workers run a job, and the other must keep that job's key for them. A Go worker's lease
@@ -69,7 +70,7 @@ func (d *deployment) publishTransfer(key, value string) {
 // takeNative receives a job, which must be the first attempt of the one wanted. The result acknowledges it.
 func takeNative(t *testing.T, k *client.Consumer, want string) (finish func()) {
 	t.Helper()
-	m := receive(t, k)
+	m := site.Receive(t, k)
 	if string(m.Value) != want || m.Attempt != 1 {
 		t.Fatalf("the Go worker got attempt %d of the job %q, want the first of %q", m.Attempt, m.Value, want)
 	}

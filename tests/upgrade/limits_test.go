@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 const (
@@ -64,11 +65,11 @@ func (s *limitedQueues) finish(d *deployment) {
 	k := join(s.capped)
 	var running []*client.Message
 	for range maxInFlight {
-		running = append(running, receive(t, k))
+		running = append(running, site.Receive(t, k))
 	}
 	d.awaitLimit(s.topic, s.capped, "max_in_flight", maxInFlight)
 	check(t, running[0].AckSync(bounded(t)))
-	receive(t, k)
+	site.Receive(t, k)
 	d.awaitLimit(s.topic, s.capped, "max_in_flight", maxInFlight)
 }
 
@@ -115,7 +116,7 @@ func seedRunningJob(d *deployment) {
 	createQueue(d, "texts", "texters", `"max_in_flight":1,"max_rate_per_minute":6000`)
 	k, err := d.dial().NewConsumer(bounded(d.t), "texts", "texters", client.ConsumerOptions{SharedCreditCount: 2})
 	check(d.t, err)
-	receive(d.t, k)
+	site.Receive(d.t, k)
 	d.awaitLimit("texts", "texters", "max_in_flight", 1)
 }
 

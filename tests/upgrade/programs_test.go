@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -85,9 +86,7 @@ func (v *version) jsClient(t *testing.T) string {
 	t.Helper()
 	js, err := os.ReadFile(filepath.Join(v.source, "client/web/mortarmq.js"))
 	check(t, err)
-	path := filepath.Join(t.TempDir(), "client.mjs")
-	check(t, os.WriteFile(path, js, 0o600))
-	return path
+	return fixture.File(t, "client.mjs", js)
 }
 
 // buildCommands returns a directory that has these programs of cmd.

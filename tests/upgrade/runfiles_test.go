@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 const (
@@ -163,7 +164,7 @@ func (b *busyPartition) verify() {
 	k, err := c.NewConsumer(bounded(t), "runs", group, client.ConsumerOptions{CreditBytes: 16 << 20})
 	check(t, err)
 	for sequence := uint64(1); sequence <= b.last; sequence++ {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if m.Sequence != sequence || !bytes.Equal(m.Value, runMessage(sequence)) {
 			t.Fatalf("message %d is missing or has changed: got sequence %d", sequence, m.Sequence)
 		}

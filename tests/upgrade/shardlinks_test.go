@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestRollingUpgradeAndRollback_LoseNoBulkOnFourShards(t *testing.T) {
@@ -148,7 +149,7 @@ func (l *shardLoad) finish() {
 	check(t, err)
 	received := make([]uint64, len(l.acknowledged))
 	for range total {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		received[m.Partition]++
 		want := received[m.Partition]
 		if m.Sequence != want || !bytes.Equal(m.Value, shardMessage(m.Partition, want)) {

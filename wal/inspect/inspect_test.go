@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
@@ -330,10 +331,7 @@ func TestInspect_Journal(t *testing.T) {
 }
 
 func TestInspect_ReadsFilesAndPassesErrorsOn(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "00000000000000000007.mqs")
-	if err := os.WriteFile(path, inspectSegment(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	path := fixture.File(t, "00000000000000000007.mqs", inspectSegment())
 	stop := errors.New("enough")
 	n := 0
 	err := File(path, func(Finding) error {

@@ -2,6 +2,7 @@ package simdisk
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"path"
@@ -282,6 +283,23 @@ func (d *Disk) clone() (c *Disk, twin func(*inode) *inode) {
 		}
 	}
 	return c, twin
+}
+
+// PowerCuts yields the disks that a power cut now may leave, one for each of the Subsets of what is pending.
+func (d *Disk) PowerCuts(exhaustive, seeded int, seed uint64) iter.Seq[*Disk] {
+	return func(yield func(*Disk) bool) {
+		for keep := range Subsets(len(d.Pending()), exhaustive, seeded, seed) {
+			left := d.Crash(func(i int, _ Item) Fate {
+				if keep(i) {
+					return Keep
+				}
+				return Drop
+			})
+			if !yield(left) {
+				return
+			}
+		}
+	}
 }
 
 // Subsets yields the subsets of n pending items that a power-cut test keeps, each as a predicate on the item's index.

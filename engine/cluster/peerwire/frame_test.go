@@ -2,24 +2,14 @@ package peerwire
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"reflect"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
-
-// unhex decodes hex with spaces.
-func unhex(t testing.TB, s string) []byte {
-	t.Helper()
-	b, err := hex.DecodeString(string(bytes.ReplaceAll([]byte(s), []byte(" "), nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
 
 var (
 	testAppend = Append{
@@ -85,12 +75,12 @@ func bulkCases() []struct {
 
 func TestFrame_BytesAreFrozen(t *testing.T) {
 	head := make([]byte, HeaderLen)
-	body := unhex(t, "0102 0000 00000009 00000007 00000008 1122334455667788 0a0b0c0d0e0f1011")
+	body := fixture.Hex(t, "0102 0000 00000009 00000007 00000008 1122334455667788 0a0b0c0d0e0f1011")
 	PutHeader(head, &Header{Version: 1, Kind: KindAppend, Len: len(body) + 5})
 	var sum Hasher
 	sum.Seed(0x5EED)
 	PutSum(head, sum.Sum(head, body, []byte("round")))
-	if want := unhex(t, "b7 01 20 00 00000025 "+frozenSum); !bytes.Equal(head, want) {
+	if want := fixture.Hex(t, "b7 01 20 00 00000025 "+frozenSum); !bytes.Equal(head, want) {
 		t.Errorf("the header is %x, not %x", head, want)
 	}
 	h, err := ParseHeader(head)
@@ -111,12 +101,12 @@ func TestFrame_BytesAreFrozen(t *testing.T) {
 			"00000003 000000000000001e 000000000000001d 00000002 000000000000001d" +
 			"00000004 0000000000000028 0000000000000026 00000005 0000000000000032 000000000000001c 0000000000000025"},
 	} {
-		if want := unhex(t, c.want); !bytes.Equal(c.got, want) {
+		if want := fixture.Hex(t, c.want); !bytes.Equal(c.got, want) {
 			t.Errorf("%s is\n%x, not\n%x", c.name, c.got, want)
 		}
 	}
 	for _, c := range bulkCases() {
-		if got, want := c.frame.AppendBody(nil), unhex(t, c.bytes); !bytes.Equal(got, want) {
+		if got, want := c.frame.AppendBody(nil), fixture.Hex(t, c.bytes); !bytes.Equal(got, want) {
 			t.Errorf("%v is\n%x, not\n%x", c.frame.Kind(), got, want)
 		}
 	}

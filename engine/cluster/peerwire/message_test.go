@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func TestMessage_UnfitnessUsesOnlyTheLogsField(t *testing.T) {
@@ -25,7 +26,7 @@ func TestMessage_UnfitnessUsesOnlyTheLogsField(t *testing.T) {
 func TestMessage_StatesTheLevelsAndTheLease(t *testing.T) {
 	sent := replica.Message{Kind: replica.KindHeartbeat, Level: 6, MaxLevel: 7, Lease: time.Hour, Heartbeat: 1}
 	b := AppendMessage(nil, &sent)
-	if want := unhex(t, "0006 0007 0000034630b8a000 0000000000000001"); !bytes.Equal(b[64:], want) {
+	if want := fixture.Hex(t, "0006 0007 0000034630b8a000 0000000000000001"); !bytes.Equal(b[64:], want) {
 		t.Errorf("encoded as %x, want %x at the end", b, want)
 	}
 	var m replica.Message

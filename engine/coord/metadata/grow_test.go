@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -36,7 +37,7 @@ func TestTopicGrown_RemembersWhoIsOlderThanThePartitions(t *testing.T) {
 
 func TestTopicGrown_SnapshotKeepsItsBytesAndRefusesOthers(t *testing.T) {
 	b := grown(t).AppendSnapshot(nil)
-	want := unhex(t, `06 00000004  0001 0000 0000000000000000 0002  0001 0001 0000000000000000 0002
+	want := fixture.Hex(t, `06 00000004  0001 0000 0000000000000000 0002  0001 0001 0000000000000000 0002
 		0001 0001 0000000000000004 0002  0001 0001 0000000000000008 0002`)
 	if !bytes.HasPrefix(b, want) {
 		t.Fatalf("the snapshot is %x, want the prefix %x", b, want)

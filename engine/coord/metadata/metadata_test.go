@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -37,18 +38,9 @@ var goldenMutations = []struct {
 	{"topic grown", &TopicGrown{Topic: 3, Partitions: 0x0102}, "0111 0003 0102"},
 }
 
-func unhex(t *testing.T, s string) []byte {
-	t.Helper()
-	b, err := hex.DecodeString(strings.Join(strings.Fields(s), ""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
 func TestMutation_KeepsItsBytes(t *testing.T) {
 	for _, g := range goldenMutations {
-		want := unhex(t, g.hex)
+		want := fixture.Hex(t, g.hex)
 		if got := AppendMutation(nil, g.m); !bytes.Equal(got, want) {
 			t.Errorf("%s encodes to %x, want %x", g.name, got, want)
 		}
@@ -84,7 +76,7 @@ func TestDecodeMutation_RefusesHostileBytes(t *testing.T) {
 		"settings with a space": "0101 0001 0004 0001 61 0003 7b207d",
 		"four billion parts":    "0107 0002 00000003 00000001 ffffffff 0000",
 	} {
-		if _, err := DecodeMutation(unhex(t, s)); !errors.Is(err, ErrMalformed) {
+		if _, err := DecodeMutation(fixture.Hex(t, s)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"time"
 )
@@ -154,30 +153,6 @@ func DefaultOptions() Options {
 		MaxDelay:      30 * time.Second,
 		MaxOpen:       1 << 17,
 	}
-}
-
-// Validate returns an error that lists every invalid setting.
-func (o *Options) Validate() error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	check(o.Lease > 0, "ledger: lease %v is not positive", o.Lease)
-	check(o.MaxAttempts >= 0 && o.MaxAttempts <= maxFailedAttempts, "ledger: maximum of attempts %d is not within 0..%d",
-		o.MaxAttempts, maxFailedAttempts)
-	check(len(o.Backoff) > 0, "ledger: no backoff delays")
-	for _, d := range o.Backoff {
-		check(d >= 0 && d.Milliseconds() <= maxDelayMs, "ledger: backoff delay %v is not within 0..%d ms", d,
-			int64(maxDelayMs))
-	}
-	check(o.JitterPercent >= 0 && o.JitterPercent <= 100, "ledger: jitter of %d %% is not within 0..100",
-		o.JitterPercent)
-	check(o.MaxDelay > 0 && o.MaxDelay.Milliseconds() <= maxDelayMs, "ledger: maximum delay %v is not within 1..%d ms",
-		o.MaxDelay, int64(maxDelayMs))
-	check(o.MaxOpen > 0 && o.MaxOpen <= maxOpenPerCursor, "ledger: open messages %d are not within 1..%d", o.MaxOpen, maxOpenPerCursor)
-	return errors.Join(errs...)
 }
 
 // Fixed sets a backoff of exactly the given delays, without jitter. The last delay repeats. Fixed retains the slice,

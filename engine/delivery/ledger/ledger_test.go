@@ -37,9 +37,6 @@ func newCursorRig(t testing.TB, adjust func(*Options)) *cursorRig {
 	if adjust != nil {
 		adjust(&b.opts)
 	}
-	if err := b.opts.Validate(); err != nil {
-		t.Fatal(err)
-	}
 	b.book = NewBook(rand.NewPCG(1, 2), nil)
 	b.book.Restore(b.now, b.wallMs, &b.fx)
 	b.c = b.book.Open(key, &b.opts, 0)
@@ -288,11 +285,6 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 			b.advance(60 * second)
 		}
 	})
-	bad := DefaultOptions()
-	bad.MaxAttempts, bad.Lease, bad.MaxOpen = -1, 0, maxOpenPerCursor+1
-	if bad.Validate() == nil {
-		t.Fatal("impossible options pass")
-	}
 }
 
 func TestLedger_RejectedMessageIsExhaustedAtOnce(t *testing.T) {

@@ -43,14 +43,9 @@ func SavedLeasesOf(c *Cursor, now time.Duration, wallMs uint64) SavedLeases {
 // WholeLease is the grace period that lets a saved lease last until it expires.
 const WholeLease time.Duration = math.MaxInt64
 
-// SaveAll queues a LeaseTable row for each lease that a member holds, and returns the number of rows.
-func (s SavedLeases) SaveAll() (n int) {
-	return s.SaveAllWithGrace(func(uint64) time.Duration { return WholeLease })
-}
-
-// SaveAllWithGrace is SaveAll with each member's grace period: how long its leases may last after Restore unless it
-// resumes them. With 0 they are not saved.
-func (s SavedLeases) SaveAllWithGrace(graceOf func(member uint64) time.Duration) (n int) {
+// SaveAll queues a LeaseTable row for each lease that a member holds, and returns the number of rows. A member's grace
+// period is how long its leases may last after Restore unless it resumes them. With 0 they are not saved.
+func (s SavedLeases) SaveAll(graceOf func(member uint64) time.Duration) (n int) {
 	w := &s.cursor.openSet
 	if w.countByState[leased] == 0 || !s.cursor.Recorded() {
 		return 0
@@ -69,11 +64,8 @@ func (s SavedLeases) SaveAllWithGrace(graceOf func(member uint64) time.Duration)
 	return n
 }
 
-// Save queues a LeaseTable row for a lease that a member has just renewed or resumed.
-func (s SavedLeases) Save(seq Sequence) { s.SaveWithGrace(seq, WholeLease) }
-
-// SaveWithGrace is Save with a grace period, as in SaveAllWithGrace.
-func (s SavedLeases) SaveWithGrace(seq Sequence, grace time.Duration) {
+// Save queues a LeaseTable row for a lease that a member has just renewed or resumed. grace is as in SaveAll.
+func (s SavedLeases) Save(seq Sequence, grace time.Duration) {
 	pos, _ := s.cursor.openSet.find(seq)
 	s.queueLeaseRow(pos, LeaseToken{}, grace)
 }

@@ -18,9 +18,6 @@ func (id TableID) Valid() bool { return id >= 1 && id <= lastTableID }
 
 // Bounds of the keyed tables. Rows and bytes are counted per table and book; bytes are those of keys and values.
 const (
-	// MaxTableID is the highest table id that exists up to feature level 5. TableID.Valid also accepts the ids that
-	// later levels add.
-	MaxTableID    = 15
 	MaxRowKey     = 1024
 	MaxTableRows  = 1 << 20
 	MaxTableBytes = 128 << 20

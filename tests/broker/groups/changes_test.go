@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -29,7 +30,7 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 	t.Parallel()
 	const partitions, rounds = 12, 4
 	w := newWorld(t, partitions)
-	rng := rand.New(rand.NewPCG(seedOf(t, 1), 8))
+	rng := rand.New(rand.NewPCG(fixture.Seed(t, 1), 8))
 	var members []*member
 	for i := range 8 {
 		members = append(members, w.join(fmt.Sprint("member ", i), client.ConsumerOptions{Concurrency: 2, Pull: i%4 == 3}))

@@ -2,33 +2,18 @@ package groups
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
-
-// seedOf returns the seed of a test, or SEED of the environment to repeat another.
-func seedOf(t *testing.T, fixed uint64) uint64 {
-	t.Helper()
-	text := os.Getenv("SEED")
-	if text == "" {
-		return fixed
-	}
-	seed, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("SEED: %v", err)
-	}
-	return seed
-}
 
 // scenario prepares one for a test.
 func scenario(t *testing.T, seed uint64) Scenario {
 	t.Helper()
-	s := DefaultScenario(seedOf(t, seed))
+	s := DefaultScenario(fixture.Seed(t, seed))
 	s.Binary, s.DataDir, s.Logf = site.Mortard(), filepath.Join(t.TempDir(), "data"), t.Logf
 	if testing.Short() {
 		s.Load, s.Freeze = 4*time.Second, 0 // a session alone takes longer

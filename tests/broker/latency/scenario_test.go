@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
@@ -46,8 +45,7 @@ func prepareListeners(t *testing.T, o site.Options, quotas map[string]any) *site
 	}
 	text, err := json.Marshal(map[string]any{"users": users})
 	harness.Check(t, err)
-	file := filepath.Join(t.TempDir(), "users.json")
-	harness.Check(t, os.WriteFile(file, text, 0o600))
+	file := fixture.File(t, "users.json", text)
 	o.Kafka, o.WebSocket, o.RocketMQ = true, true, true
 	o.Admin.Token = "root"
 	f := site.Prepare(t, o)

@@ -2,30 +2,15 @@ package crash
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func TestMain(m *testing.M) { site.Main(m) }
-
-// seedOf returns the seed of a test, or SEED of the environment to repeat another.
-func seedOf(t *testing.T, fixed uint64) uint64 {
-	t.Helper()
-	text := os.Getenv("SEED")
-	if text == "" {
-		return fixed
-	}
-	seed, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("SEED: %v", err)
-	}
-	return seed
-}
 
 func newTarget(t *testing.T, config map[string]any) *DaemonTarget {
 	t.Helper()
@@ -56,7 +41,7 @@ func TestCrash_NothingAcknowledgedIsLost(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s, seed %d", tt.backend, tt.seed), func(t *testing.T) {
 			t.Parallel()
-			s := DefaultScenario(seedOf(t, tt.seed))
+			s := DefaultScenario(fixture.Seed(t, tt.seed))
 			s.Rounds, s.Logf = tt.rounds, t.Logf
 			if testing.Short() {
 				s.Rounds /= 2
@@ -70,7 +55,7 @@ func TestCrash_NothingAcknowledgedIsLost(t *testing.T) {
 
 func TestCrash_BatchesAndSingleMessagesOnSeveralShards(t *testing.T) {
 	t.Parallel()
-	s := DefaultScenario(seedOf(t, 7))
+	s := DefaultScenario(fixture.Seed(t, 7))
 	s.Batches, s.Rounds, s.Logf = true, 4, t.Logf
 	if err := s.Run(t.Context(), newTarget(t, map[string]any{"shards": 3})); err != nil {
 		t.Fatal(err)
@@ -80,7 +65,7 @@ func TestCrash_BatchesAndSingleMessagesOnSeveralShards(t *testing.T) {
 // Settings that differ with the seed, as in the soak run.
 func TestCrash_VariedSettings(t *testing.T) {
 	t.Parallel()
-	s, config := Varied(seedOf(t, 6))
+	s, config := Varied(fixture.Seed(t, 6))
 	t.Logf("%d partitions, %d producers, %v", s.Partitions, s.Producers, config)
 	s.Rounds, s.Logf = 2, t.Logf
 	if err := s.Run(t.Context(), newTarget(t, config)); err != nil {
@@ -90,7 +75,7 @@ func TestCrash_VariedSettings(t *testing.T) {
 
 func TestShutdown_UnderLoadExitsCleanlyAndLosesNothing(t *testing.T) {
 	t.Parallel()
-	s := DefaultScenario(seedOf(t, 4))
+	s := DefaultScenario(fixture.Seed(t, 4))
 	s.Rounds, s.StopOneIn, s.FlickerOneIn, s.FullCheckEvery, s.Logf = 4, 1, 0, 2, t.Logf
 	if err := s.Run(t.Context(), newTarget(t, nil)); err != nil {
 		t.Fatal(err)
@@ -99,7 +84,7 @@ func TestShutdown_UnderLoadExitsCleanlyAndLosesNothing(t *testing.T) {
 
 func TestCrash_TopicsStayCreatedAndDeleted(t *testing.T) {
 	t.Parallel()
-	s := TopicScenario{Seed: seedOf(t, 5), Rounds: 2, LoadMin: 20 * time.Millisecond, LoadMax: 200 * time.Millisecond}
+	s := TopicScenario{Seed: fixture.Seed(t, 5), Rounds: 2, LoadMin: 20 * time.Millisecond, LoadMax: 200 * time.Millisecond}
 	if err := s.Run(t.Context(), newTarget(t, nil)); err != nil {
 		t.Fatal(err)
 	}

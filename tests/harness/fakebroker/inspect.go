@@ -1,7 +1,5 @@
 package fakebroker
 
-import "time"
-
 // Stored is one message as a test sees it.
 type Stored struct {
 	ProducerID, ProducerSeq uint64
@@ -28,11 +26,4 @@ func (b *Broker) Unacknowledged(groupName string, part uint16) int {
 		return 0
 	}
 	return len(b.topics[g.topic-1].partitions[part].log) - len(g.cursor[part].done)
-}
-
-// Pause makes the broker stand still for d.
-func (b *Broker) Pause(d time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	time.Sleep(d)
 }

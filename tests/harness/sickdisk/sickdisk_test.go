@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // victim is the environment variable that makes a test process kill itself.
@@ -21,12 +22,7 @@ const victim = "SICKDISK_TEST_VICTIM"
 
 var block = bytes.Repeat([]byte("data"), 1024)
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = harness.Check
 
 func needSupport(t *testing.T) {
 	t.Helper()

@@ -205,3 +205,16 @@ func (f *Fixture) Routes() (groups harness.Groups) {
 	}
 	return groups
 }
+
+// Receive returns a consumer's next message, and ends the test if none comes.
+func Receive(t testing.TB, k *client.Consumer) (m *client.Message) {
+	t.Helper()
+	select {
+	case m = <-k.Messages():
+	case <-Context(t).Done():
+	}
+	if m == nil {
+		t.Fatalf("no message of %s was delivered (consumer error: %v)", k.Topic().Name, k.Err())
+	}
+	return m
+}

@@ -1,18 +1,15 @@
 package cli
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func declarations(t *testing.T, topics string) string {
-	path := filepath.Join(t.TempDir(), "topics.json")
-	harness.Check(t, os.WriteFile(path, []byte(`{"topics": {`+topics+`}}`), 0o600))
-	return path
+	return fixture.File(t, "topics.json", `{"topics": {`+topics+`}}`)
 }
 
 func TestApply_AddsNoPartitionsUnderTheBacklogOfAGroupThatItOrders(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -103,10 +104,7 @@ func TestCLI_FileComesBackByteForByteAfterKill(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startIn(t, dir)
 	text := hostileText(20_000)
-	file := filepath.Join(t.TempDir(), "text")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := fixture.File(t, "text", text)
 	wantOutput(t, run(t, d, 0, "", "topics", "create", "lines", "--partitions", "1"), "created\t1\n")
 	run(t, d, 0, "", "pub", "lines", "--file", file)
 	half := run(t, d, 0, "", "sub", "lines", "--group", "g", "--count", "7000")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -180,8 +181,7 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 		as("previewer", "dlq redrive billing --dry-run")...)
 	wantNoNote(t, d, as("root", "dlq redrive billing --dry-run")...)
 	wantOutput(t, root("sub orders --exit-empty"), "v")
-	empty := filepath.Join(t.TempDir(), "empty.token")
-	harness.Check(t, os.WriteFile(empty, []byte(" \n"), 0o600))
+	empty := fixture.File(t, "empty.token", " \n")
 	for _, command := range []string{"pub orders v", "broker status"} {
 		wantError(t, d, 4, empty+" is empty: write the token", append(strings.Fields(command), "--token-file", empty)...)
 	}

@@ -2,13 +2,12 @@ package cli
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -39,8 +38,7 @@ func TestKeyHash_CommandsFollowAKafkaProducerWithoutAFlag(t *testing.T) {
 func TestKeyHash_IsChosenOnceAndSurvivesOtherChanges(t *testing.T) {
 	t.Parallel()
 	d := site.Start(t, site.Options{}).Broker()
-	file := filepath.Join(t.TempDir(), "topics.json")
-	harness.Check(t, os.WriteFile(file, []byte(`{"topics": {"t": {"key-hash": "murmur2"}}}`), 0o600))
+	file := fixture.File(t, "topics.json", `{"topics": {"t": {"key-hash": "murmur2"}}}`)
 	for _, command := range []string{
 		"apply " + file, "apply " + file, "topics create t", "topics create t --key-hash murmur2",
 		"topics create t --durability quorum", "topics update t --retention 7d", "topics set t",

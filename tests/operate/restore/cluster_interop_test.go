@@ -26,7 +26,7 @@ func TestInteropRestoredCluster_DeliversFromTheTimerStore(t *testing.T) {
 	three.start(0, 1, 2)
 	k, err := dial(t, three.Addrs()).NewConsumer(site.Context(t), "parked", "g", client.ConsumerOptions{})
 	check(t, err)
-	for m := receive(t, k); string(m.Value) != "parked"; m = receive(t, k) {
+	for m := site.Receive(t, k); string(m.Value) != "parked"; m = site.Receive(t, k) {
 		_ = m.Ack() // it comes again if this fails
 	}
 	if early := time.Until(due); early > 0 {

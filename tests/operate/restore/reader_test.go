@@ -64,7 +64,7 @@ func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 			missing[value] = true
 		}
 		for len(missing) > 0 {
-			m := receive(t, consumer)
+			m := site.Receive(t, consumer)
 			delete(missing, string(m.Value))
 			_ = m.AckSync(site.Context(t))
 		}

@@ -90,7 +90,7 @@ func (s *deployment) failJobs(c *client.Client) {
 	k, err := c.NewConsumer(ctx, "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	for range 3 * len(partitionKeys) {
-		switch m := receive(t, k); m.Sequence {
+		switch m := site.Receive(t, k); m.Sequence {
 		case ackedJob:
 			check(t, m.AckSync(ctx))
 		case rejectedJob:
@@ -111,7 +111,7 @@ func (s *deployment) startKeyedJobs(c *client.Client) {
 	k, err := c.NewConsumer(site.Context(s.t), "keyed", "ordered", client.ConsumerOptions{SharedCreditCount: 8})
 	check(s.t, err)
 	for range partitionKeys {
-		receive(s.t, k)
+		site.Receive(s.t, k)
 	}
 }
 

@@ -60,8 +60,8 @@ func writeState(source *deployment) *state {
 	k, err := c.NewConsumer(site.Context(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	st.worker = k
-	acked := receive(t, k)
-	for m := receive(t, k); m.Attempt < 3; m = receive(t, k) {
+	acked := site.Receive(t, k)
+	for m := site.Receive(t, k); m.Attempt < 3; m = site.Receive(t, k) {
 		check(t, m.Nack(map[uint64]protocol.NackReason{rejectedJob: protocol.NackReject, retriedJob: protocol.NackRetryLater}[m.Sequence]))
 	}
 	check(t, acked.AckSync(site.Context(t))) // last, because it shows that the NACKs are durable
@@ -230,7 +230,7 @@ func (st *state) finish(s *deployment) {
 	k, err := c.NewConsumer(site.Context(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	for open := map[uint64]bool{retriedJob: true, marker: true}; len(open) > 0; {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		if m.Sequence != marker && (m.Sequence != retriedJob || m.Attempt < 3) {
 			t.Fatalf("unexpected delivery of job %d, attempt %d", m.Sequence, m.Attempt)
 		}
@@ -276,19 +276,6 @@ func publish(t *testing.T, c *client.Client, topic string, n int, m client.Recor
 	}
 	check(t, p.Close(ctx))
 	return last
-}
-
-func receive(t *testing.T, k *client.Consumer) *client.Message {
-	t.Helper()
-	select {
-	case m := <-k.Messages():
-		if m != nil {
-			return m
-		}
-	case <-site.Context(t).Done():
-	}
-	t.Fatalf("no message: %v", k.Err())
-	return nil
 }
 
 func readAll(t *testing.T, c *client.Client, topic string) (all []client.StoredMessage) {

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
@@ -64,8 +63,7 @@ func (s groupSite) in(t *testing.T) groupSite {
 // cli runs a command as a user, and checks its exit code and parts of its output. It returns all of the output.
 func (s groupSite) cli(user, line string, code int, want ...string) string {
 	s.t.Helper()
-	token := filepath.Join(s.t.TempDir(), "token")
-	check(s.t, os.WriteFile(token, []byte(user), 0o600))
+	token := fixture.File(s.t, "token", user)
 	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
 	args := append(strings.Fields(line),
 		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--tls-ca", s.ca.File, "--timeout", "1m")

@@ -8,13 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -51,9 +50,7 @@ func authFile(t *testing.T, users map[string]grants) string {
 	}
 	text, err := json.Marshal(map[string]any{"users": list})
 	check(t, err)
-	path := filepath.Join(t.TempDir(), "auth.json")
-	check(t, os.WriteFile(path, text, 0o600))
-	return path
+	return fixture.File(t, "auth.json", text)
 }
 
 // caller sends requests to one admin port.

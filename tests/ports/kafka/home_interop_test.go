@@ -28,6 +28,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
@@ -111,8 +112,7 @@ func (c *oneCluster) ctl(line string) (out string) {
 // cli runs mortarmq against a replica group of a secure cluster.
 func (c *oneCluster) cli(g *site.Fixture, args ...string) string {
 	c.t.Helper()
-	tokenFile := filepath.Join(c.t.TempDir(), "token")
-	check(c.t, os.WriteFile(tokenFile, []byte(adminToken), 0o600))
+	tokenFile := fixture.File(c.t, "token", adminToken)
 	return harness.Run(c.t, site.Program(c.t, "mortarmq"), append(args, "--server", g.Addrs(), "--admin",
 		"http://"+g.Nodes[g.Leader()].AdminAddr, "--tls-ca", c.ca.File, "--token-file", tokenFile,
 		"--timeout", await.Limit.String())...)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
 
@@ -105,9 +105,7 @@ func mirrorProperties(t *testing.T, from, to string) string {
 		text += "kafka." + topic + ".storage.replication.factor = 1\n"
 	}
 	text += "plugin.discovery = service_load\nmortarmq.plugin.discovery = service_load\n" // a faster start
-	path := filepath.Join(t.TempDir(), "mm2.properties")
-	check(t, os.WriteFile(path, []byte(text), 0o600))
-	return path
+	return fixture.File(t, "mm2.properties", text)
 }
 
 // expectValues requires a consumer's first messages to have these values, in any order.

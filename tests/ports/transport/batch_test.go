@@ -73,19 +73,6 @@ func withField(value []byte, offset int, field uint32) []byte {
 	return value
 }
 
-func receive(t *testing.T, k *client.Consumer) *client.Message {
-	t.Helper()
-	select {
-	case m := <-k.Messages():
-		if m != nil {
-			return m
-		}
-	case <-time.After(await.Limit):
-	}
-	t.Fatalf("no message arrived (error: %v)", k.Err())
-	return nil
-}
-
 func TestBatch_ABadOneIsRefusedAndNothingIsStored(t *testing.T) {
 	t.Parallel()
 	const count, rawLen = 2, 6 // offsets in the header
@@ -131,7 +118,7 @@ func TestBatch_OneNackInAThousandRedeliversOneMessage(t *testing.T) {
 		check(t, r.publish(thousand(first, codec)))
 		seen := map[uint64]uint16{}
 		for range 1001 {
-			m := receive(t, k)
+			m := site.Receive(t, k)
 			if seen[m.Sequence]++; m.Attempt != seen[m.Sequence] || m.Sequence < first || !bytes.Equal(m.Value, valueOf(m.Sequence)) {
 				t.Fatalf("%v: message %d, attempt %d: %q", codec, m.Sequence, m.Attempt, m.Value)
 			}
@@ -190,7 +177,7 @@ func TestBatch_PropertiesSurviveRetryAndDeadLetter(t *testing.T) {
 	k, err := c.NewConsumer(ctx, "t", "g", client.ConsumerOptions{GroupSettings: []byte(`{"max_attempts":3,"retry":[10]}`)})
 	check(t, err)
 	for range 3 * len(records) {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		require(m, m.Sequence, m.Value)
 		check(t, m.Nack(protocol.NackRetryNow))
 	}
@@ -200,7 +187,7 @@ func TestBatch_PropertiesSurviveRetryAndDeadLetter(t *testing.T) {
 	dead, err := c.NewConsumer(ctx, protocol.DLQPrefix+"g", "inspect", client.ConsumerOptions{})
 	check(t, err)
 	for range records {
-		m := receive(t, dead)
+		m := site.Receive(t, dead)
 		var envelope deadletter.Envelope
 		value, err := envelope.Decode(m.Value)
 		check(t, err)

@@ -27,7 +27,7 @@ func (r *batchRig) consumeBacklog(t *testing.T, group string, o client.ConsumerO
 	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", group, o)
 	check(t, err)
 	for next, retried := uint64(1), false; next <= warmCount || !retried; {
-		m := receive(t, k)
+		m := site.Receive(t, k)
 		switch {
 		case !bytes.Equal(m.Value, valueOf(m.Sequence)):
 			t.Fatalf("%s: message %d is %q", group, m.Sequence, m.Value)

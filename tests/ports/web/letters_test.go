@@ -3,10 +3,9 @@ package web
 import (
 	"crypto/sha256"
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -17,8 +16,7 @@ func TestDeadLetters_NeedTheGrantForTheirSourceTopic(t *testing.T) {
 		{"name": "root", "token_digests": ["%x"], "admin": ["*"], "publish": ["*"], "consume": ["*"]},
 		{"name": "worker", "token_digests": ["%x"], "consume": ["orders", "$dlq.billing"]}]}`,
 		sha256.Sum256([]byte("root")), sha256.Sum256([]byte("worker")))
-	file := filepath.Join(t.TempDir(), "users.json")
-	check(t, os.WriteFile(file, []byte(users), 0o600))
+	file := fixture.File(t, "users.json", users)
 	f := site.Start(t, site.Options{
 		WebSocket: true, Config: map[string]any{"auth_file": file}, Admin: harness.AdminAccess{Token: "root"},
 	})

@@ -38,14 +38,8 @@ func (p *powerTest) watch(d *simdisk.Disk) {
 func (p *powerTest) cut() {
 	p.steps++
 	pending := p.d.Pending()
-	for keep := range simdisk.Subsets(len(pending), 8, 64, uint64(p.steps)) {
+	for left := range p.d.PowerCuts(8, 64, uint64(p.steps)) {
 		p.crashes++
-		left := p.d.Crash(func(i int, _ simdisk.Item) simdisk.Fate {
-			if keep(i) {
-				return simdisk.Keep
-			}
-			return simdisk.Drop
-		})
 		p.check(left, fmt.Sprintf("step %d, %d pending, crash %d", p.steps, len(pending), p.crashes))
 	}
 	// Sectors that are half written, too.

@@ -21,6 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/memlimit"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 const manifestDir = "../../../../deploy/kubernetes"
@@ -375,14 +376,14 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 		if c.AuthFile != mounts["config"]+"/users.json" || !c.AdminNeedsLogin() || !c.EncryptsPeers() {
 			t.Errorf("node %d is not protected: %+v", i, c)
 		}
-		c.AuthFile = secretFile(t, m.config.Data["users.json"])
+		c.AuthFile = fixture.File(t, "secret", m.config.Data["users.json"])
 		// What has to be filled in is refused as it stands, and everything else is accepted.
-		c.PeerSecretFile = secretFile(t, m.secret.StringData["secret"])
+		c.PeerSecretFile = fixture.File(t, "secret", m.secret.StringData["secret"])
 		err := c.Validate()
 		if err == nil || !strings.Contains(err.Error(), "peer_secret_file") || !strings.Contains(err.Error(), "auth_token_digests[0]") {
 			t.Errorf("node %d starts without a secret and a token of its own: %v", i, err)
 		}
-		c.PeerSecretFile, c.AuthTokenDigests = secretFile(t, goodSecret), []string{digest}
+		c.PeerSecretFile, c.AuthTokenDigests = fixture.File(t, "secret", goodSecret), []string{digest}
 		if err := c.Validate(); err != nil {
 			t.Errorf("node %d: %v", i, err)
 		}
@@ -573,15 +574,6 @@ func TestKubernetes_MemoryFitsOnAnyHost(t *testing.T) {
 			t.Errorf("pod %d does not fit %d GiB: %s %+v", i, limitGiB, problem, plan)
 		}
 	}
-}
-
-func secretFile(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 const goodSecret = "0123456789abcdef0123456789abcdef"

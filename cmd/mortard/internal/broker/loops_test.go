@@ -19,12 +19,13 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // blockable is a broker in this process whose loops a test can block until release.
 type blockable struct {
 	*broker
-	output   syncBuffer
+	output   fixture.Buffer
 	armed    atomic.Bool // the next log record about a connection blocks its event loop
 	blocked  atomic.Bool
 	released chan struct{}
@@ -86,7 +87,7 @@ func startBlockableCluster(t *testing.T) (nodes []*blockable, addrs string) {
 		clientAddrs, peerAddrs = append(clientAddrs, unusedAddr(t)), append(peerAddrs, unusedAddr(t))
 		peers = append(peers, fmt.Sprintf(`{"node_id":%d,"addr":%q,"client_addr":%q}`, id, peerAddrs[id], clientAddrs[id]))
 	}
-	file := configFile(t, `{"peers":[`+strings.Join(peers, ",")+`]}`)
+	file := fixture.File(t, "mortard.json", `{"peers":[`+strings.Join(peers, ",")+`]}`)
 	for id := range 3 {
 		nodes = append(nodes, startBlockable(t, "--config", file, "--node-id", fmt.Sprint(id),
 			"--listen-client", clientAddrs[id], "--listen-peer", peerAddrs[id],

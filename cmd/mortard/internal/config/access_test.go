@@ -3,14 +3,16 @@ package config
 import (
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func TestValidate_AuthFile(t *testing.T) {
 	for path, want := range map[string]string{
-		secretFile(t, `{"users": []}`): "", // and it protects a public address
-		secretFile(t, `{"user": []}`):  `line 1: unknown key "user"`,
-		t.TempDir():                    "is not a regular file",
-		t.TempDir() + "/missing":       "no such file",
+		fixture.File(t, "secret", `{"users": []}`): "", // and it protects a public address
+		fixture.File(t, "secret", `{"user": []}`):  `line 1: unknown key "user"`,
+		t.TempDir():              "is not a regular file",
+		t.TempDir() + "/missing": "no such file",
 	} {
 		c := Default()
 		c.ListenClient, c.AuthFile = "0.0.0.0:7188", path

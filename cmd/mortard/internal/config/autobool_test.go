@@ -4,10 +4,14 @@ import (
 	"encoding/json"
 	"io"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func TestKafkaSendfile_IsAutoUnlessSetToABoolean(t *testing.T) {
-	file := func(value string) string { return "--config=" + configFile(t, `{"kafka_sendfile": `+value+`}`) }
+	file := func(value string) string {
+		return "--config=" + fixture.File(t, "mortard.json", `{"kafka_sendfile": `+value+`}`)
+	}
 	const auto, on, off = "[false,true]", "[true,false]", "[false,false]"
 	for arg, want := range map[string]string{
 		"--sendfile=false": auto, "--kafka-sendfile=auto": auto, file(`"auto"`): auto,

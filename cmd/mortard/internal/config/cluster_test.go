@@ -4,13 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/cluster/replica"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 // clusterConfig returns a valid configuration of node 0 of three on loopback.
@@ -23,15 +22,6 @@ func clusterConfig() Config {
 		})
 	}
 	return c
-}
-
-func secretFile(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 const goodSecret = "0123456789abcdef0123456789abcdef"
@@ -55,9 +45,9 @@ func TestLeaseHeartbeat_FollowsAShortLeaseUnlessItIsSet(t *testing.T) {
 func TestCheckCluster_AcceptsWhatWorks(t *testing.T) {
 	for name, change := range map[string]func(c *Config){
 		"on loopback without a secret": func(*Config) {},
-		"on loopback with a secret":    func(c *Config) { c.PeerSecretFile = secretFile(t, goodSecret+"\n") },
+		"on loopback with a secret":    func(c *Config) { c.PeerSecretFile = fixture.File(t, "secret", goodSecret+"\n") },
 		"on a network with a secret": func(c *Config) {
-			c.PeerSecretFile, c.ListenPeer = secretFile(t, goodSecret), "0.0.0.0:7189"
+			c.PeerSecretFile, c.ListenPeer = fixture.File(t, "secret", goodSecret), "0.0.0.0:7189"
 			for i := range c.Peers {
 				c.Peers[i].Addr, c.Peers[i].ClientAddr = fmt.Sprintf("mq%d.example:7189", i), fmt.Sprintf("mq%d.example:7188", i)
 			}
@@ -102,9 +92,9 @@ func TestCheckCluster_SaysWhatIsWrong(t *testing.T) {
 		"a leader twice":             {func(c *Config) { c.LeaderPriority = []int{0, 1, 0} }, "leader_priority names node 0 twice"},
 		"open without a secret":      {func(c *Config) { c.Peers[1].Addr = "mq1.example:7189" }, `peers[1].addr is "mq1.example:7189", which others can reach, and there is no peer_secret_file`},
 		"listening without a secret": {func(c *Config) { c.ListenPeer = "0.0.0.0:7189" }, `listen_peer is "0.0.0.0:7189", which others can reach`},
-		"no secret in the file":      {func(c *Config) { c.PeerSecretFile = secretFile(t, "\n") }, "holds a secret of 0 bytes: use 16 to 4096"},
-		"a secret too short":         {func(c *Config) { c.PeerSecretFile = secretFile(t, "  hunter2 \n") }, "holds a secret of 7 bytes"},
-		"a secret too long":          {func(c *Config) { c.PeerSecretFile = secretFile(t, strings.Repeat("x", 4097)) }, "holds a secret of 4097 bytes"},
+		"no secret in the file":      {func(c *Config) { c.PeerSecretFile = fixture.File(t, "secret", "\n") }, "holds a secret of 0 bytes: use 16 to 4096"},
+		"a secret too short":         {func(c *Config) { c.PeerSecretFile = fixture.File(t, "secret", "  hunter2 \n") }, "holds a secret of 7 bytes"},
+		"a secret too long":          {func(c *Config) { c.PeerSecretFile = fixture.File(t, "secret", strings.Repeat("x", 4097)) }, "holds a secret of 4097 bytes"},
 		"no such file":               {func(c *Config) { c.PeerSecretFile = "/does/not/exist" }, "peer_secret_file: open /does/not/exist"},
 		"a leader of itself":         {func(c *Config) { c.Peers, c.LeaderPriority = nil, []int{0} }, "leader_priority is set, but peers is not"},
 		"a secret with itself":       {func(c *Config) { c.Peers, c.PeerSecretFile = nil, "/x" }, "peer_secret_file is set, but peers is not"},
@@ -180,7 +170,7 @@ func TestConfig_WhatReplicationAndTransportAreTold(t *testing.T) {
 			}
 		}
 	}
-	c.PeerSecretFile = secretFile(t, "\t"+goodSecret+" \r\n")
+	c.PeerSecretFile = fixture.File(t, "secret", "\t"+goodSecret+" \r\n")
 	if secret, err := c.Secret(); err != nil || string(secret) != goodSecret {
 		t.Errorf("the secret is %q, %v", secret, err)
 	}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"flag"
 	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
@@ -19,15 +19,6 @@ func env(pairs ...string) []string {
 		environ = append(environ, pairs[i]+"="+pairs[i+1])
 	}
 	return environ
-}
-
-func configFile(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mortard.json")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 const digest = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
@@ -79,7 +70,7 @@ func TestSettings_EveryFieldHasExactlyOneKey(t *testing.T) {
 }
 
 func TestParse_FlagsOverrideVariablesOverrideTheFile(t *testing.T) {
-	path := configFile(t, `{
+	path := fixture.File(t, "mortard.json", `{
 		"_comment": {"anything": ["at", "all"]},
 		"listen_client": "127.0.0.1:1", "listen_admin": "127.0.0.1:2", "data_dir": "/file",
 		"delivery_max_attempts": 7, "metrics_enabled": false, "ws_origins": [], "auth_token_digests": ["`+digest+`"]
@@ -100,7 +91,7 @@ func TestParse_FlagsOverrideVariablesOverrideTheFile(t *testing.T) {
 }
 
 func TestParse_ConfigFileFromTheEnvironment(t *testing.T) {
-	path := configFile(t, `{"listen_client": "127.0.0.1:1"}`)
+	path := fixture.File(t, "mortard.json", `{"listen_client": "127.0.0.1:1"}`)
 	inv, err := Parse(nil, env("MORTAR_CONFIG", path), os.Stderr)
 	if err != nil || inv.Config.ListenClient != "127.0.0.1:1" {
 		t.Errorf("%v", err)
@@ -117,7 +108,7 @@ func TestParse_AWrongKeyOrValueIsOneProblem(t *testing.T) {
 		`{"listen_https": "127.0.0.1:7188", "listen_client": "127.0.0.1:1"}`:              "did you mean listen_",
 		`{"listen_client": "0.0.0.0:7188", "log_level": "info", "auth_token_digests":[]}`: "which others can reach",
 	} {
-		_, err := Parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
+		_, err := Parse([]string{"--config", fixture.File(t, "mortard.json", text)}, env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", text, err)
 		}
@@ -128,7 +119,7 @@ func TestParse_AWrongKeyOrValueIsOneProblem(t *testing.T) {
 }
 
 func TestParse_ReportsEveryProblemOfTheFileAtOnce(t *testing.T) {
-	path := configFile(t, `{
+	path := fixture.File(t, "mortard.json", `{
 		"listen_https": "0.0.0.0:443",
 		"NODE_ID": 1,
 		"delivery_max_attempts": "five",
@@ -162,7 +153,7 @@ func TestParse_ReportsEveryProblemOfTheFileAtOnce(t *testing.T) {
 }
 
 func TestParse_AByteOrderMarkIsNoPartOfTheFile(t *testing.T) {
-	inv, err := Parse([]string{"--config", configFile(t, "\ufeff"+`{"listen_client": "127.0.0.1:1"}`)}, env(), os.Stderr)
+	inv, err := Parse([]string{"--config", fixture.File(t, "mortard.json", "\ufeff"+`{"listen_client": "127.0.0.1:1"}`)}, env(), os.Stderr)
 	if err != nil || inv.Config.ListenClient != "127.0.0.1:1" {
 		t.Errorf("%v", err)
 	}
@@ -196,7 +187,7 @@ func TestParse_BrokenFiles(t *testing.T) {
 		`{"listen_client": "127.0.0.1:1"} x`:  "unexpected text after",
 		`{"listen_client": "127.0.0.1:1"} {}`: "unexpected text after",
 	} {
-		_, err := Parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
+		_, err := Parse([]string{"--config", fixture.File(t, "mortard.json", text)}, env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), part) || strings.Contains(err.Error(), "auth_token_digests") {
 			t.Errorf("%q: %v", text, err)
 		}
@@ -236,15 +227,15 @@ func TestParse_Flags(t *testing.T) {
 	if _, err := Parse(nil, env("MORTAR_SHARDS", "x"), os.Stderr); err == nil || !strings.Contains(err.Error(), "MORTAR_SHARDS") {
 		t.Errorf("a bad variable: %v", err)
 	}
-	token := configFile(t, `{"auth_token_digests": "a-token"}`)
+	token := fixture.File(t, "mortard.json", `{"auth_token_digests": "a-token"}`)
 	if _, err := Parse([]string{"--config", token}, env(), os.Stderr); err == nil || strings.Contains(err.Error(), "a-token") {
 		t.Errorf("a token in the place of digests: %v", err)
 	}
 }
 
 func TestParse_OpenToTheNetworkOnlyWithTokens(t *testing.T) {
-	empty := configFile(t, `{}`)
-	withToken := configFile(t, `{"auth_token_digests": ["`+digest+`"]}`)
+	empty := fixture.File(t, "mortard.json", `{}`)
+	withToken := fixture.File(t, "mortard.json", `{"auth_token_digests": ["`+digest+`"]}`)
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker")
 	secure := func(args ...string) []string { return append(args, "--tls-cert-file", cert, "--tls-key-file", key) }

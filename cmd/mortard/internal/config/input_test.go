@@ -14,6 +14,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
@@ -50,7 +51,7 @@ func TestInput_TypedValuesMeanTheSameInFlagsVariablesAndJSON(t *testing.T) {
 		for from, in := range map[string]struct{ args, environ []string }{
 			"flag":     {args: []string{"--" + s.flag(), c.text}},
 			"variable": {environ: env(s.variable(), c.text)},
-			"file":     {args: []string{"--config", configFile(t, fmt.Sprintf(`{"listen_client": "127.0.0.1:1", %q: %q}`, c.key, c.text))}},
+			"file":     {args: []string{"--config", fixture.File(t, "mortard.json", fmt.Sprintf(`{"listen_client": "127.0.0.1:1", %q: %q}`, c.key, c.text))}},
 		} {
 			inv, err := Parse(in.args, in.environ, io.Discard)
 			if err != nil {
@@ -102,13 +103,13 @@ func TestInput_ConfigurationAndPEMFilesInAnyEncoding(t *testing.T) {
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker")
 	for form, text := range savedAs("{\n\"data_dir\": \"/données\"\n}\n") {
-		args := []string{"--config", configFile(t, text)}
+		args := []string{"--config", fixture.File(t, "mortard.json", text)}
 		for name, path := range map[string]string{"--tls-cert-file": cert, "--tls-key-file": key, "--tls-client-ca-file": ca.File} {
 			pem, err := os.ReadFile(path)
 			if err != nil {
 				t.Fatal(err)
 			}
-			args = append(args, name, configFile(t, savedAs(string(pem))[form]))
+			args = append(args, name, fixture.File(t, "mortard.json", savedAs(string(pem))[form]))
 		}
 		if inv, err := Parse(args, nil, io.Discard); err != nil || inv.Config.DataDir != "/données" {
 			t.Errorf("%s: %+v, %v", form, inv, err)
@@ -126,7 +127,7 @@ func TestInput_PeerSecretKeepsItsBytesAndNamesWhatAnEditorAdded(t *testing.T) {
 		{"# prod\r\n" + secret + "\r\n", "# prod\r\n" + secret, "several lines"},
 		{wide, wide, "byte order mark"},
 	} {
-		config := Config{PeerSecretFile: secretFile(t, c.file)}
+		config := Config{PeerSecretFile: fixture.File(t, "secret", c.file)}
 		if got, err := config.Secret(); err != nil || string(got) != c.want {
 			t.Errorf("%q: secret %q, %v", c.file, got, err)
 		}
@@ -138,7 +139,7 @@ func TestInput_PeerSecretKeepsItsBytesAndNamesWhatAnEditorAdded(t *testing.T) {
 }
 
 func TestInput_HugeFilesAreRefusedWithTheLimit(t *testing.T) {
-	huge := configFile(t, "")
+	huge := fixture.File(t, "mortard.json", "")
 	if err := os.Truncate(huge, 3<<30); err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +165,7 @@ func TestInput_JSONMistakesAreNamedWithTheirLine(t *testing.T) {
 		head + "\u00a0\"lease_ms\": 500}":      `line 4: .*U\+00A0`,
 		head + strings.Repeat(`"x": 1,`, 1000): "too many problems",
 	} {
-		_, err := Parse([]string{"--config", configFile(t, text)}, nil, io.Discard)
+		_, err := Parse([]string{"--config", fixture.File(t, "mortard.json", text)}, nil, io.Discard)
 		if err == nil || !regexp.MustCompile(want).MatchString(err.Error()) {
 			t.Errorf("%q: got %v, want %s", shorten(text), err, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/doctest"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -33,7 +34,7 @@ func TestReferenceConfig(t *testing.T) {
 	doctest.Check(t, "docs/reference/config.md", page)
 
 	example := regexp.MustCompile("(?s)```json(.*?)```").FindStringSubmatch(page)[1]
-	if _, err := Parse([]string{"--config", configFile(t, example)}, nil, io.Discard); err != nil {
+	if _, err := Parse([]string{"--config", fixture.File(t, "mortard.json", example)}, nil, io.Discard); err != nil {
 		t.Errorf("the example is invalid: %v", err)
 	}
 	var help strings.Builder

@@ -4,12 +4,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
@@ -17,10 +17,7 @@ func TestTLSConfig_SaysWhatIsWrong(t *testing.T) {
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker")
 	_, otherKey := ca.Issue("other")
-	empty := filepath.Join(t.TempDir(), "empty")
-	if err := os.WriteFile(empty, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	empty := fixture.File(t, "empty", "")
 	for want, c := range map[string]Config{
 		"go together":                          {TLSCertFile: cert},
 		"need tls_cert_file":                   {TLSOptional: true},

@@ -3,13 +3,12 @@ package config
 import (
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
 )
 
@@ -20,19 +19,11 @@ func upgradeNotes(t *testing.T, members ...string) []string {
 	for _, member := range members {
 		text += ", " + member
 	}
-	inv, err := Parse([]string{"--config", tempFile(t, text+"}")}, nil, io.Discard)
+	inv, err := Parse([]string{"--config", fixture.File(t, "file.json", text+"}")}, nil, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return inv.Config.UpgradeNotes()
-}
-
-func tempFile(t *testing.T, text string) string {
-	path := filepath.Join(t.TempDir(), "file.json")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 func TestUpgradeNotes_NameWhatAppliesWithALineThatSettlesIt(t *testing.T) {

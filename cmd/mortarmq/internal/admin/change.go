@@ -14,11 +14,7 @@ import (
 func (c Client) Change(ctx context.Context, method, path string, body, v any) error {
 	ctx, cancel := c.inv.RequestContext(ctx)
 	defer cancel()
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return err
 	}

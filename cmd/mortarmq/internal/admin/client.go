@@ -42,11 +42,7 @@ const lostMajority = "has lost its quorum, so its data may be stale; list all no
 func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any) error {
 	ctx, cancel := c.inv.RequestContext(ctx)
 	defer cancel()
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return err
 	}

@@ -18,26 +18,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// muteServer accepts requests and answers none before release: a machine that hangs.
-func muteServer(t *testing.T) (addr string, release func()) {
-	t.Helper()
-	over := make(chan struct{})
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		select {
-		case <-over:
-		case <-r.Context().Done():
-		}
-	}))
-	t.Cleanup(s.Close)
-	return s.URL, sync.OnceFunc(func() { close(over) })
-}
-
 // Without a leader --timeout is how long that is waited for, also where a node hangs, and the end says why.
 func TestStats_GivesUpInTime(t *testing.T) {
-	mute, release := muteServer(t)
+	mute, release := fixture.MuteServer(t)
 	defer release()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "node 1 does not lead, and knows no leader at the moment", http.StatusMisdirectedRequest)
@@ -76,7 +63,7 @@ func TestAdmin_PrefersALeaderWithAMajority(t *testing.T) {
 		LeaderID int `json:"leader_id"`
 	}
 	old, now, lacks := leader(1, "lost"), leader(2, ""), leader(0, "lost")
-	mute, release := muteServer(t)
+	mute, release := fixture.MuteServer(t)
 	defer release()
 	for nodes, want := range map[string]int{
 		old.URL + "," + now.URL: 2, now.URL + "," + old.URL: 2, old.URL: 1, old.URL + "," + mute: 1, old.URL + "," + harness.LastingAddr(): 1,

@@ -35,11 +35,7 @@ func (Connection) WhenEmpty() string { return "no connections to the nodes in --
 func (c Client) Connections(ctx context.Context, contains string) ([]Connection, error) {
 	ctx, cancel := c.inv.RequestContext(ctx)
 	defer cancel()
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return nil, err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return nil, err
 	}

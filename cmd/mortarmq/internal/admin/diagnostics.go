@@ -35,11 +35,7 @@ func (n *NodeFiles) ClusterSize() int {
 // Diagnostics collects the files of a debug bundle from all nodes in --admin at once. It profiles them for the given
 // number of seconds.
 func (c Client) Diagnostics(ctx context.Context, seconds int) ([]*NodeFiles, error) {
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return nil, err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return nil, err
 	}

@@ -45,11 +45,7 @@ func (r *NodeReport) Leads() bool {
 
 // Nodes queries every admin address at once.
 func (c Client) Nodes(ctx context.Context) ([]*NodeReport, error) {
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return nil, err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return nil, err
 	}

@@ -26,11 +26,7 @@ const (
 // AwaitReady returns once /readyz of every admin address reports, in the same round, that the cluster is ready. Asking
 // one node would not do: just after a restart, the others may still report the state from before it.
 func (c Client) AwaitReady(ctx context.Context, limit time.Duration) error {
-	hosts, err := c.inv.AdminHosts()
-	if err != nil {
-		return err
-	}
-	web, err := c.transport()
+	hosts, web, err := c.hostsAndTransport()
 	if err != nil {
 		return err
 	}

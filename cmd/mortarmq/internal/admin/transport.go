@@ -68,3 +68,11 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return direct.Do(req)
 }
+
+// hostsAndTransport returns the addresses in --admin and the transport that reaches them.
+func (c Client) hostsAndTransport() (hosts []string, web *transport, err error) {
+	if hosts, err = c.inv.AdminHosts(); err == nil {
+		web, err = c.transport()
+	}
+	return hosts, web, err
+}

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 )
 
 func TestClusterDev_KafkaPortsFollowThePortFlag(t *testing.T) {
@@ -55,7 +54,7 @@ func TestClusterDev_ReportsRegistrationErrorsOnlyOnceTheGroupAndEtcdAreUp(t *tes
 	}))
 	defer health.Close()
 	addr := health.Listener.Addr().String()
-	c := &controlPlane{mortarctl: program(t, "echo refused; exit 3"), endpoint: addr}
+	c := &controlPlane{mortarctl: fixture.Script(t, "echo refused; exit 3"), endpoint: addr}
 	c.addGroup([]*process{{admin: addr}})
 	for _, up := range [][2]bool{{false, false}, {true, false}, {false, true}} {
 		etcdUp.Store(up[0])
@@ -94,14 +93,4 @@ func TestClusterDev_HidesDialErrorsOfPeersThatAreStarting(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
-}
-
-// program writes a script that takes mortard's place.
-func program(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "mortard")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -21,7 +22,7 @@ func TestDump_ExpandsAndVerifiesBatches(t *testing.T) {
 	b.Add(&batch.Message{Key: []byte("k"), Headers: headers})
 	value := b.Finish(nil, batch.Zstd)
 	segment := func() string {
-		return writeFile(t, "segment", string(logFile("MMQS", 1, 0, wal.Record{Sequence: 5, Flags: wal.FlagBatch, Value: value})))
+		return fixture.File(t, "segment", string(logFile("MMQS", 1, 0, wal.Record{Sequence: 5, Flags: wal.FlagBatch, Value: value})))
 	}
 	r := mortarmq(t, "dump", segment())
 	for _, line := range []string{
@@ -48,7 +49,7 @@ func TestDump_ADeadLetterMayExceedThePublishLimits(t *testing.T) {
 		value := b.Finish(nil, batch.None)
 		check := func() result {
 			file := logFile("MMQS", 1, 0, wal.Record{Sequence: 1, Flags: wal.FlagBatch, Value: value})
-			return mortarmq(t, "dump", "--check", writeFile(t, "segment", string(file)))
+			return mortarmq(t, "dump", "--check", fixture.File(t, "segment", string(file)))
 		}
 		check().want(t, exit.OK, "")
 		value[len(value)-2] ^= 1
@@ -63,7 +64,7 @@ func TestDump_ShowsTheSequencesOfASparseBatch(t *testing.T) {
 	b.AddAt(&batch.Message{Key: []byte("a")}, 1)
 	b.AddAt(&batch.Message{Key: []byte("b")}, 4)
 	record := wal.Record{Sequence: 5, Flags: wal.FlagBatch, Value: b.Finish(nil, batch.None)}
-	segment := writeFile(t, "segment", string(logFile("MMQS", 1, 0, record)))
+	segment := fixture.File(t, "segment", string(logFile("MMQS", 1, 0, record)))
 	const want = `sequence=5 .* holes=3 count=2 .*\n.* sequence=6 .* key="a" .*\n.* sequence=9 .* key="b" `
 	if r := mortarmq(t, "dump", segment); r.code != exit.OK || !regexp.MustCompile(want).MatchString(r.stdout) {
 		t.Errorf("%+v", r)

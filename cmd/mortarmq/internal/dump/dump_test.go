@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery/ledger"
 	"github.com/mortarmq/mortarmq/engine/shard/dedupsnap"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -325,14 +326,14 @@ func TestDump_DamageHasOffsetAndReasonAndExitsWith1(t *testing.T) {
 // A record can be whole while what its owner put into it makes no sense.
 func TestDump_WholeRecordWithSenselessContent(t *testing.T) {
 	for name, magic := range map[string]string{"delivery.mql": "MMLQ", "mmml-00000000000000000001.log": "MMML"} {
-		path := writeFile(t, name, string(logFile(magic, 0, 0, wal.Record{Sequence: 1, LeaderEpoch: 1, Value: []byte{1, 0xee, 0xee}})))
+		path := fixture.File(t, name, string(logFile(magic, 0, 0, wal.Record{Sequence: 1, LeaderEpoch: 1, Value: []byte{1, 0xee, 0xee}})))
 		r := mortarmq(t, "dump", "--check", path)
 		if r.code != exit.Local || !strings.HasPrefix(r.stdout, path+"\t4096\tdamage\t") {
 			t.Errorf("%s: exit code %d, output %q", name, r.code, r.stdout)
 		}
 	}
 	for name, magic := range map[string]string{"cursor.mqc": "MMCU", "mmms-1-1.bin": "MMMS", "dedup.mmdd": "MMDD"} {
-		path := writeFile(t, name, string(snapshotFile(magic, 1, []byte{1, 2, 3})))
+		path := fixture.File(t, name, string(snapshotFile(magic, 1, []byte{1, 2, 3})))
 		r := mortarmq(t, "dump", "--check", path)
 		if r.code != exit.Local || !strings.HasPrefix(r.stdout, path+"\t0\tdamage\t") {
 			t.Errorf("%s: exit code %d, output %q", name, r.code, r.stdout)
@@ -394,13 +395,4 @@ func (r result) want(t *testing.T, code int, stdout string) {
 	if r.code != code || r.stdout != stdout {
 		t.Errorf("exit code %d, want %d; output %q, want %q; errors:\n%s", r.code, code, r.stdout, stdout, r.stderr)
 	}
-}
-
-func writeFile(t *testing.T, name, content string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }

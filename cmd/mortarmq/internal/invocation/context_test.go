@@ -4,29 +4,23 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // isolateContexts gives the test an empty configuration directory and returns a token file.
 func isolateContexts(t *testing.T) string {
-	dir := t.TempDir()
-	t.Setenv("XDG_CONFIG_HOME", dir)
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, name := range []string{EnvContext, EnvServer, EnvAdmin, EnvToken, EnvTLSCA} {
 		t.Setenv(name, "")
 	}
-	token := filepath.Join(dir, "token")
-	if err := os.WriteFile(token, []byte("secret\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return token
+	return fixture.File(t, "token", "secret\n")
 }
 
 func saveContexts(t *testing.T, current string, list ...contexts.Context) {

@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // broker is an engine with two shards, and a connection to it that has one request at a time.
@@ -40,12 +41,7 @@ func openBroker(t *testing.T, dir string, tune ...func(*engine.Options)) *broker
 	return &broker{t: t, e: e, frames: make(chan []byte, 1), done: make(chan struct{}, 1)}
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = harness.Check
 
 func (b *broker) ID() uint64                      { return 1 }
 func (b *broker) Flush()                          {}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -279,12 +280,7 @@ func (s *suite) excuse(api, situation string, d difference) bool {
 	return true
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = harness.Check
 
 // startKafka starts a Kafka unless addr names one.
 func startKafka(t *testing.T, addr string) *broker {
