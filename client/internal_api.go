@@ -20,9 +20,6 @@ type internalAPI struct{}
 // the reserved headers, the excess headers and the timestamp type. Size, DelayMs and Batched are zero.
 func (internalAPI) Stored(m *Message, to *batch.Stored) { m.toStored(to) }
 
-// DropContents is Message.DropContent for one or more messages from one Consumer of a plain topic.
-func (internalAPI) DropContents(messages []*Message) { dropContents(messages) }
-
 // ReadAhead lets a Consumer of a work queue have this many unfinished messages even while no Receive waits. When the
 // number is lowered, those that nobody takes are released.
 func (internalAPI) ReadAhead(k *Consumer, window int) { k.slots.setMinCapacity(window) }

@@ -31,6 +31,8 @@ type gatewayState struct {
 	// releasingQueued is set while the queued messages are being released to the group. Messages that arrive before the
 	// broker has confirmed the release are released too. Otherwise they would overtake the earlier messages.
 	releasingQueued bool
+	// roundTrips has what to call at the end of each round trip, oldest first; see internalAPI.AfterRoundTrip.
+	roundTrips []func()
 }
 
 func newGatewayState(mb *member) *gatewayState {
@@ -68,13 +70,22 @@ func (h *gatewayState) newMessage(borrowed *batch.Stored) *Message {
 		message    Message
 		properties [1]rawProperties
 	})
-	own.Key, own.Value, own.Headers = bytes.Clone(own.Key), bytes.Clone(own.Value), bytes.Clone(own.Headers)
+	own.Key, own.Value, own.Headers = bytes.Clone(own.Key), link.CloneToBuffer(own.Value), bytes.Clone(own.Headers)
 	m, arena := &block.message, messageArena{properties: block.properties[:]}
 	arena.setContent(m, &own)
 	m.memoryCharged = true
 	h.unfinishedCount++
 	h.unreportedBytes += own.Size + messageOverheadBytes
 	return m
+}
+
+// RecycleContents is Message.DropContent for one or more messages from a gateway's Consumer of a plain topic. It reuses
+// the memory of their values, of which nothing may still be in use.
+func (internalAPI) RecycleContents(messages []*Message) {
+	for _, m := range messages {
+		link.PutBuffer(m.Value)
+	}
+	dropContents(messages)
 }
 
 // unchargeMemory stops counting m against the memory limit. The caller must then call reportMemory.
@@ -151,11 +162,15 @@ func (h *gatewayState) startReleasing() {
 	}
 }
 
-// afterFrames is called after each batch of received frames. It reports their memory, and continues or ends the release
-// of queued messages.
+// afterFrames is called after each batch of received frames. It reports their memory, ends round trips, and continues
+// or ends the release of queued messages.
 func (h *gatewayState) afterFrames() {
+	if h == nil {
+		return
+	}
 	h.reportMemory()
-	if h == nil || !h.releasingQueued {
+	h.finishRoundTrips()
+	if !h.releasingQueued {
 		return
 	}
 	for _, part := range h.partitionsByID {

@@ -20,9 +20,6 @@ import (
 // detachTimeout bounds the wait for the leader to commit detached leases.
 const detachTimeout = 3 * time.Second
 
-// ErrUnknownReceipt means that a handle stands for no detached lease of the caller.
-var ErrUnknownReceipt = errors.New("the receipt is unknown, used or expired")
-
 // positionSuffix returns the end of the handle for a delivery.
 func positionSuffix(d Delivery) string {
 	m, ok := d.(*client.Message)
@@ -38,19 +35,20 @@ func leaseToken(owner Key, handle string) (token protocol.LeaseToken) {
 	return token
 }
 
-// Detach is Receipts.Close for a node that stops. In such a queue, each message stays leased until its receipt's deadline.
+// Detach ends the receipts of a node that stops. In such a queue, each message stays leased until its receipt's deadline.
 // If the session belongs to a connection, nothing can report its worker's end any more, so the group's lease applies.
-func Detach(t *Receipts[*client.Message], owner Key) {
+func (w *Worker) Detach() {
+	t := w.Receipts
 	// The lock is held until the commit, so that a call which misses its receipt here finds it at the leader.
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var batch client.AckBatch
 	for handle, r := range t.byHandle {
 		left := max(time.Until(r.deadline), time.Millisecond)
-		if owner.Conn != nil {
+		if w.Key.Conn != nil {
 			left = 0
 		}
-		client.Internal.DetachLease(&batch, t.takeLocked(handle), left, leaseToken(owner, handle))
+		client.Internal.DetachLease(&batch, t.takeLocked(handle), left, leaseToken(w.Key, handle))
 	}
 	t.byHandle = nil
 	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
@@ -58,46 +56,52 @@ func Detach(t *Receipts[*client.Message], owner Key) {
 	_ = batch.Wait(ctx) // without a leader, the messages are delivered again as after a crash
 }
 
-// Settlement is what a worker asks for a receipt. The zero value acknowledges it.
-type Settlement struct {
-	Action protocol.SettleAction
-	Nack   client.NackOptions // for protocol.SettleNack
-	Lease  time.Duration      // for protocol.SettleExtend
-}
-
-// DetachedReceipt is a receipt that a node may have issued before it stopped.
-type DetachedReceipt struct {
-	topic   string
+// detachedReceipt is a receipt that a node may have issued before it stopped.
+type detachedReceipt struct {
 	request protocol.Settle
+	result  *error
 }
 
-// ParseReceipt reads a handle that the caller presents, or returns ErrUnknownReceipt.
-func ParseReceipt(caller Key, handle string) (DetachedReceipt, error) {
+// parseReceipt returns the request for a handle that the caller presents.
+func parseReceipt(caller Key, handle string) (request protocol.Settle, ok bool) {
 	_, position, _ := strings.Cut(handle, "-")
 	first, second, _ := strings.Cut(position, "-")
 	partition, badPartition := strconv.ParseUint(first, 10, 16)
 	sequence, badSequence := strconv.ParseUint(second, 10, 64)
-	if badPartition != nil || badSequence != nil {
-		return DetachedReceipt{}, ErrUnknownReceipt
-	}
-	return DetachedReceipt{caller.Topic, protocol.Settle{
+	return protocol.Settle{
 		Group: caller.Group, Partition: uint16(partition), Sequence: sequence, Token: leaseToken(caller, handle),
-	}}, nil
+	}, badPartition == nil && badSequence == nil
 }
 
-// Settle waits until the leader has committed s. After any error but ErrUnknownReceipt, the receipt may still be valid.
-func (r DetachedReceipt) Settle(ctx context.Context, c *client.Client, s Settlement) error {
+// settleDetached waits until the leader has committed how for each receipt. It stops at the first error that is not
+// ErrUnknownReceipt, which becomes the result of the remaining ones.
+func (s Settler) settleDetached(receipts []detachedReceipt, how Settlement) error {
+	err := s.Connect(func(ctx context.Context, c *client.Client) error {
+		for ; len(receipts) > 0; receipts = receipts[1:] {
+			err := receipts[0].settle(ctx, c, s.Caller.Topic, how)
+			if err != nil && !errors.Is(err, ErrUnknownReceipt) {
+				return err
+			}
+			*receipts[0].result = err
+		}
+		return nil
+	})
+	for _, r := range receipts {
+		*r.result = err
+	}
+	return err
+}
+
+func (r detachedReceipt) settle(ctx context.Context, c *client.Client, topic string, how Settlement) error {
 	m := r.request
-	m.Action, m.Reason, m.Error = s.Action, s.Nack.Reason, protocol.CleanNackError(s.Nack.Error)
-	m.TimeMs = uint32((max(s.Lease, s.Nack.Delay) + time.Millisecond - 1) / time.Millisecond)
-	err := client.Internal.Settle(ctx, c, r.topic, m)
+	m.Action, m.Reason, m.Error = how.Action, how.Nack.Reason, protocol.CleanNackError(how.Nack.Error)
+	m.TimeMs = uint32((max(how.Lease, how.Nack.Delay) + time.Millisecond - 1) / time.Millisecond)
+	err := client.Internal.Settle(ctx, c, topic, m)
 	switch code, _ := protocol.CodeOf(err); code {
-	case protocol.CodeUnknownDelivery, protocol.CodeUnknownTopic, protocol.CodeUnknownGroup,
-		protocol.CodeUnknownPartition, protocol.CodeAccessDenied, protocol.CodeFeatureNotEnabled:
+	case protocol.CodeUnknownTopic, protocol.CodeUnknownGroup, protocol.CodeUnknownPartition,
+		protocol.CodeAccessDenied, protocol.CodeFeatureNotEnabled:
 		return ErrUnknownReceipt
-	case protocol.CodeDLQUnavailable, protocol.CodeDLQPathOverflow:
-		return nil // the failure is committed, and the dead letter is the broker's concern
 	default:
-		return err
+		return SettleResult(err)
 	}
 }

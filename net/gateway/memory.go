@@ -149,6 +149,13 @@ func (a *Account) countDelivery(n int) {
 	}
 }
 
+// MayReadAhead reports whether there is so much memory for deliveries that a session can take large messages before its
+// client asks for them.
+func (a *Account) MayReadAhead() bool {
+	b := a.memory.Deliveries
+	return b.share.Used() < b.share.Limit()/4 && !b.contended(pacingCooldown)
+}
+
 // Ready precedes a receive. It waits for the memory that the previous one lacked. If that one brought much, it also
 // waits while the user's earlier deliveries wait for memory. It returns a *LimitError if ctx ends first, or if the user
 // can have no more receipts.

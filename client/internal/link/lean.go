@@ -3,7 +3,7 @@ package link
 import "github.com/mortarmq/mortarmq/protocol"
 
 // smallBufferSize is the size of the buffers that a connection keeps with Config.UseSmallBuffers. A larger frame gets a
-// buffer of its own, which is dropped afterward.
+// buffer of its own, which is given up afterward.
 const smallBufferSize = 4 << 10
 
 // NextFrameLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for
@@ -20,10 +20,13 @@ func (c *Conn) NextFrameLen() (int, error) {
 	return 0, nil
 }
 
-// resizeBuffer moves the unread bytes to a new buffer.
+// resizeBuffer moves the unread bytes to another buffer.
 func (c *Conn) resizeBuffer(size int) {
-	buf := make([]byte, size)
+	buf := GetBuffer(size)
 	c.unreadEnd = copy(buf, c.buf[c.unreadStart:c.unreadEnd])
+	if c.smallBuffers {
+		PutBuffer(c.buf)
+	}
 	c.buf, c.unreadStart = buf, 0
 }
 

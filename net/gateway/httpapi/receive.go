@@ -16,13 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-const (
-	// gatherTime is how long a receive waits for each further message once it has one.
-	gatherTime = 10 * time.Millisecond
-	// maxGatherTime bounds all those waits. The even flow of a queue with a rate limit would otherwise become bursts.
-	maxGatherTime = 100 * time.Millisecond
-)
-
 var errCutOff = errors.New("this node cannot reach a leader: try another node")
 
 type receiveInput struct {
@@ -30,6 +23,11 @@ type receiveInput struct {
 	Max     int `query:"max" minimum:"1" maximum:"100" default:"1" doc:"The most messages to return"`
 	WaitMs  int `query:"wait_ms" minimum:"100" maximum:"30000" default:"2000" doc:"How long to wait for the first message"`
 	LeaseMs int `query:"lease_ms" minimum:"100" maximum:"3600000" default:"30000" doc:"Time to acknowledge; after it the attempt has failed"`
+	Body    *receiveRequest
+}
+
+type receiveRequest struct {
+	Ack []string `json:"ack,omitempty" maxItems:"100" nullable:"false"`
 }
 
 type receivedMessage struct {
@@ -43,30 +41,41 @@ type receivedMessage struct {
 }
 
 type receiveResult struct {
-	Messages []receivedMessage `json:"messages" doc:"Empty if none came within wait_ms"`
+	Messages    []receivedMessage `json:"messages" doc:"Empty if none came within wait_ms"`
+	Unconfirmed []string          `json:"unconfirmed,omitempty"`
 }
 
+// receive sends the acknowledgements of the request, and polls while they are being committed.
 func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult, err error) {
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
+	}
+	var acks gateway.Settling
+	acknowledges := in.Body != nil && len(in.Body.Ack) > 0
+	if acknowledges {
+		acks = a.startSettling(ctx, &in.GroupPath, in.Body.Ack, gateway.Settlement{Action: protocol.SettleAck})
+		if acks.Err != nil {
+			return out, acks.Err
+		}
 	}
 	s, err := a.receivers.get(ctx, &in.GroupPath)
 	if err != nil {
 		return out, err
 	}
 	defer s.Release(nil)
-	k, lease := s.Value.consumer, time.Duration(in.LeaseMs)*time.Millisecond
-	until := time.Now().Add(time.Duration(in.WaitMs) * time.Millisecond)
-	waiting, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	if err := s.Account.Ready(waiting); err != nil {
+	batch, err := poll(ctx, s, in)
+	if err != nil {
 		return out, err
 	}
-	timer := a.opts.SendWaits.NewResponse()
-	messages, err := gather(ctx, k, in.Max, time.Until(until), timer)
-	if err != nil {
+	messages, timer := batch.Messages, a.opts.SendWaits.NewResponse()
+	batch.StartTimer(timer)
+	if acknowledges {
+		out.Unconfirmed = awaitUnconfirmed(ctx, acks, in.Body.Ack)
+		timer.Blame(sendwait.Acknowledgements)
+	}
+	if ctx.Err() != nil { // the caller left before it could see them
 		gateway.Release(messages)
-		return out, err
+		return out, ctx.Err()
 	}
 	// An empty response would keep the caller polling here while its messages wait on the other nodes.
 	if len(messages) == 0 && a.opts.CutOff != nil && a.opts.CutOff() {
@@ -82,7 +91,7 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	out.Messages = []receivedMessage{}
 	for _, m := range messages {
 		content := msgjson.ContentOf(m.Key, m.Value, m.Properties()) // before Issue drops it
-		handle := s.Value.receipts.Issue(m, lease, "")
+		handle := s.Value.Receipts.Issue(m, time.Duration(in.LeaseMs)*time.Millisecond, "")
 		if handle == "" { // the receiver has ended meanwhile
 			break
 		}
@@ -92,6 +101,20 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	}
 	a.recordSendWait(ctx, timer, in.Max)
 	return out, nil
+}
+
+// poll waits for messages for up to wait_ms.
+func poll(ctx context.Context, s *gateway.Session[*gateway.Worker], in *receiveInput) (gateway.Batch, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(in.WaitMs)*time.Millisecond)
+	defer cancel()
+	if err := s.Account.Ready(ctx); err != nil {
+		return gateway.Batch{}, err
+	}
+	batch, err := gateway.Gather(ctx, s.Value.Consumer, make([]*client.Message, in.Max), maxPageBytes)
+	if errors.Is(err, client.ErrClosed) {
+		err = gateway.ErrStopping
+	}
+	return batch, err
 }
 
 // recordSendWait arranges for a receive's timer, which may be nil, to be recorded once the response is written.
@@ -104,44 +127,10 @@ func (a *API) recordSendWait(ctx context.Context, timer *sendwait.Response, most
 	if most > 1 {
 		consumer.Setting = fmt.Sprintf("max=%d", most)
 	}
-	timer.Blame(sendwait.Batching)
 	chargesOf(ctx).onWritten = func() {
 		timer.Blame(sendwait.Connection)
 		timer.Record(a.opts.SendWaits, consumer)
 	}
-}
-
-// gather takes up to most messages. It waits for the first one, and gatherTime for each further one. With an error the
-// messages are still the caller's to end.
-func gather(
-	ctx context.Context, k *client.Consumer, most int, wait time.Duration, timer *sendwait.Response,
-) ([]*client.Message, error) {
-	messages, n := make([]*client.Message, most), 0
-	var firstAt time.Time
-	for size := 0; n < most && size < maxPageBytes; wait = gatherTime {
-		bounded, cancel := context.WithTimeout(ctx, wait)
-		got, err := k.Receive(bounded, messages[n:])
-		cancel()
-		gateway.StartTimer(timer, k.Topic().Name, messages[n:n+got])
-		for _, m := range messages[n : n+got] {
-			size += sizeOf(m.Key, m.Value, m.Properties())
-		}
-		switch n += got; {
-		case err == nil:
-		case errors.Is(err, client.ErrClosed):
-			return messages[:n], gateway.ErrStopping
-		case errors.Is(err, context.DeadlineExceeded):
-			return messages[:n], ctx.Err()
-		default:
-			return messages[:n], err
-		}
-		if firstAt.IsZero() {
-			firstAt = time.Now()
-		} else if time.Since(firstAt) >= maxGatherTime {
-			break
-		}
-	}
-	return messages[:n], ctx.Err()
 }
 
 // isolateLastAttempt reduces messages to one, if it has failed before and is on its last attempt. A script that dies of
@@ -171,45 +160,4 @@ func (a *API) maxAttempts(ctx context.Context, p *GroupPath) int {
 		}
 	}
 	return 0
-}
-
-type ackRequest struct {
-	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
-}
-
-type nackRequest struct {
-	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
-	Error    string   `json:"error,omitempty" doc:"Why the messages failed. Its first KiB is shown by trace and stored with a dead letter"`
-}
-
-type ackInput struct {
-	GroupPath
-	Body ackRequest
-}
-
-type nackInput struct {
-	GroupPath
-	Then    string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"What happens to the messages next. retry follows the group's schedule"`
-	DelayMs int    `query:"delay_ms" minimum:"0" maximum:"86400000" doc:"With retry: the time until the next attempt. 0 follows the group's schedule"`
-	Body    nackRequest
-}
-
-type settled struct {
-	Count int `json:"count" doc:"The receipts that were confirmed"`
-}
-
-func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
-	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, gateway.Settlement{Action: protocol.SettleAck})
-}
-
-var nackReasons = map[string]protocol.NackReason{"retry": protocol.NackRetryLater, "retry-now": protocol.NackRetryNow, "dead-letter": protocol.NackReject}
-
-func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
-	opts := client.NackOptions{
-		Reason: nackReasons[in.Then], Delay: time.Duration(in.DelayMs) * time.Millisecond, Error: in.Body.Error,
-	}
-	if opts.Delay > 0 && opts.Reason != protocol.NackRetryLater {
-		return settled{}, invalid("delay_ms goes with then=retry, but then is %s: omit one of them", in.Then)
-	}
-	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, gateway.Settlement{Action: protocol.SettleNack, Nack: opts})
 }

@@ -23,14 +23,8 @@ const (
 // receivers has one group member for each token, topic and group that HTTP clients receive from. Requests share it.
 type receivers struct {
 	gateway  *gateway.Gateway
-	pool     *gateway.Pool[receiver]
+	pool     *gateway.Pool[*gateway.Worker]
 	counters gateway.ReceiptCounters
-}
-
-type receiver struct {
-	key      gateway.Key
-	consumer *client.Consumer
-	receipts *gateway.Receipts[*client.Message]
 }
 
 func newReceivers(dial gateway.DialFunc, memory *gateway.Memory) *receivers {
@@ -40,8 +34,8 @@ func newReceivers(dial gateway.DialFunc, memory *gateway.Memory) *receivers {
 			return shareUsedUp(user, held, limit, "receivers (one for each token, topic and group)")
 		},
 	})
-	pool := gateway.NewPool[receiver](g)
-	pool.InUse, pool.Finish = func(r receiver) bool { return r.receipts.Len() > 0 }, receiver.leave
+	pool := gateway.NewPool[*gateway.Worker](g)
+	pool.InUse, pool.Finish = (*gateway.Worker).HasReceipts, leaveGroup
 	return &receivers{gateway: g, pool: pool}
 }
 
@@ -51,7 +45,7 @@ func keyOf(ctx context.Context, p *GroupPath) gateway.Key {
 }
 
 // get returns the request's receiver, which must be released. It replaces one whose membership has ended.
-func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[receiver], error) {
+func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[*gateway.Worker], error) {
 	if err := needToken(ctx); err != nil {
 		return nil, err
 	}
@@ -60,31 +54,25 @@ func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[re
 		User: key.User, Token: who.token, Remote: who.remote, Name: who.userAgent, TokenSource: who.TokenSource(),
 	}
 	s, err := rs.pool.Get(ctx, from, key, rs.join)
-	if err != nil || s.Value.consumer.Err() == nil {
+	if err != nil || s.Value.Consumer.Err() == nil {
 		return s, err
 	}
 	s.Release(client.ErrClosed)
 	return rs.pool.Get(ctx, from, key, rs.join)
 }
 
-func (rs *receivers) join(ctx context.Context, s *gateway.Session[receiver]) (receiver, error) {
+func (rs *receivers) join(ctx context.Context, s *gateway.Session[*gateway.Worker]) (*gateway.Worker, error) {
 	opts := client.ConsumerOptions{CreditCount: receiverCredit, Proxy: true, MaxProcessing: maxLease}
 	k, err := s.Client.NewConsumer(ctx, s.Key.Topic, s.Key.Group, opts)
 	expired := client.NackOptions{Error: "not acknowledged within lease_ms"}
-	return receiver{s.Key, k, gateway.NewReceipts[*client.Message]("", expired, s.Account, &rs.counters)}, err
+	receipts := gateway.NewReceipts[*client.Message]("", expired, s.Account, &rs.counters)
+	return &gateway.Worker{Key: s.Key, Consumer: k, Receipts: receipts}, err
 }
 
-// Topic lets the pool charge the session for its partitions.
-func (r receiver) Topic() client.Topic { return r.consumer.Topic() }
-
-// leave ends the membership. Unacknowledged messages return to the group without a failed attempt, except for those
-// whose leases outlast a node that stops.
-func (r receiver) leave(cause error) {
+// leaveGroup ends a receiver. If the node is stopping, the receipts may outlast it.
+func leaveGroup(w *gateway.Worker, cause error) {
 	if errors.Is(cause, gateway.ErrStopping) {
-		gateway.Detach(r.receipts, r.key)
+		w.Detach()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
-	_ = r.consumer.Close(ctx) // every ACK that a request reported was confirmed before
-	r.receipts.Close()
+	w.Close()
 }

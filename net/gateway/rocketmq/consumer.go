@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 	"github.com/mortarmq/mortarmq/net/gateway"
 )
 
@@ -18,12 +17,8 @@ const (
 	// maxReceipts and maxReceiptBytes bound a consumer's unfinished deliveries.
 	maxReceipts     = 4096
 	maxReceiptBytes = 16 << 20
-	// gatherTime is how long a receive that has some messages waits for the rest of its batch.
-	gatherTime = time.Millisecond
 	// maxTagsAge is how long a group's tags are taken to be unchanged.
 	maxTagsAge = time.Second
-	// leaveTimeout bounds leaving a group.
-	leaveTimeout = 3 * time.Second
 	// pushPrefix starts the id of a push consumer, so that any node can tell its receipts from a simple consumer's.
 	pushPrefix = "push"
 )
@@ -33,11 +28,10 @@ var errDisconnected = errors.New("the client's connection has ended")
 
 // consumer is one client's membership in a consumer group. Its receipt handles start with its id and a dot.
 type consumer struct {
-	id       string
-	key      gateway.Key
-	member   *client.Consumer
-	receipts *gateway.Receipts[*client.Message] // labelled with the attempt id of their receive
-	unwatch  func() bool                        // stops watching a push consumer's connection
+	gateway.Worker // its receipts are labelled with the attempt id of their receive
+
+	id      string
+	unwatch func() bool // stops watching a push consumer's connection
 
 	undelivered undelivered
 
@@ -48,17 +42,14 @@ type consumer struct {
 }
 
 func newConsumer(s *gateway.Session[*consumer], member *client.Consumer, tags []string, n *counters) *consumer {
-	k := &consumer{id: rand.Text(), key: s.Key, member: member, tags: tags, tagsAt: time.Now()}
+	k := &consumer{Worker: gateway.Worker{Key: s.Key, Consumer: member}, id: rand.Text(), tags: tags, tagsAt: time.Now()}
 	if k.pushes() {
 		k.id = pushPrefix + k.id
 	}
 	expired := client.NackOptions{Error: "not acknowledged within the invisible duration", Lost: true}
-	k.receipts = gateway.NewReceipts[*client.Message](k.id+".", expired, s.Account, &n.receipts)
+	k.Receipts = gateway.NewReceipts[*client.Message](k.id+".", expired, s.Account, &n.receipts)
 	return k
 }
-
-// Topic lets the pool charge the session for its partitions.
-func (k *consumer) Topic() client.Topic { return k.member.Topic() }
 
 func consumerID(handle string) string {
 	id, _, _ := strings.Cut(handle, ".")
@@ -66,7 +57,7 @@ func consumerID(handle string) string {
 }
 
 // pushes reports whether the deliveries last as long as the client's connection, which is what push consumers ask for.
-func (k *consumer) pushes() bool { return k.key.Conn != nil }
+func (k *consumer) pushes() bool { return k.Key.Conn != nil }
 
 // checkTags returns an error unless tags are the group's.
 func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []string) error {
@@ -76,7 +67,7 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 	if known && recent {
 		return nil
 	}
-	sub := subscription{k.key.Topic, k.key.Group}
+	sub := subscription{k.Key.Topic, k.Key.Group}
 	for limit := maxTagsAge; ; limit *= 2 { // a lookup reports a full port only when its time is up
 		brief, cancel := context.WithTimeout(ctx, limit)
 		_, err := sub.settingsFor(brief, c, tags)
@@ -94,36 +85,17 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 	return nil
 }
 
-// poll waits for up to most messages until ctx ends. An error means that the membership has ended.
-func (k *consumer) poll(ctx context.Context, most int, timer *sendwait.Response) ([]*client.Message, error) {
-	messages := make([]*client.Message, most)
-	n, err := k.member.Receive(ctx, messages)
-	if err != nil && ctx.Err() == nil {
-		return nil, err
-	}
-	gateway.StartTimer(timer, k.key.Topic, messages[:n])
-	if n > 0 && n < most { // one call returns messages of only one partition
-		ctx, cancel := context.WithTimeout(ctx, gatherTime)
-		defer cancel()
-		for more := n; more > 0 && n < most; n += more {
-			more, _ = k.member.Receive(ctx, messages[n:]) // the next poll reports an error
-			gateway.StartTimer(timer, k.key.Topic, messages[n:n+more])
-		}
-	}
-	return messages[:n], nil
-}
-
 // capacity returns how many more receipts there may be.
 func (k *consumer) capacity() int {
-	if k.receipts.Len() >= maxReceipts {
+	if k.Receipts.Len() >= maxReceipts {
 		k.dropUseless()
 	}
-	return maxReceipts - k.receipts.Len()
+	return maxReceipts - k.Receipts.Len()
 }
 
 // dropUseless ends the receipts whose deliveries did not survive a failover.
 func (k *consumer) dropUseless() {
-	k.receipts.TakeAll(func(m *client.Message, _ string) bool { return !m.Active() })
+	k.Receipts.TakeAll(func(m *client.Message, _ string) bool { return !m.Active() })
 }
 
 // issue returns a receipt handle for m. Unless it is taken within the invisible time, the attempt has failed.
@@ -131,7 +103,7 @@ func (k *consumer) issue(m *client.Message, invisible time.Duration, attemptID s
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.attemptID = attemptID
-	return k.receipts.Issue(m, invisible, attemptID)
+	return k.Receipts.Issue(m, invisible, attemptID)
 }
 
 // takeBackLost returns the messages of the last receive if attemptID repeats it. A push consumer does that when it has
@@ -141,24 +113,21 @@ func (k *consumer) takeBackLost(attemptID string) {
 	repeated := attemptID != "" && attemptID == k.attemptID
 	k.mu.Unlock()
 	if repeated {
-		k.undelivered.fail(k.receipts.TakeAll(func(_ *client.Message, id string) bool { return id == attemptID }))
+		k.undelivered.fail(k.Receipts.TakeAll(func(_ *client.Message, id string) bool { return id == attemptID }))
 	}
 }
 
-// close leaves the group, which returns the unfinished messages without using up an attempt. If the client has gone,
+// leave leaves the group, which returns the unfinished messages without using up an attempt. If the client has gone,
 // they fail first, so that the broker isolates a message that keeps killing its consumers.
-func (k *consumer) close(cause error) {
+func (k *consumer) leave(cause error) {
 	if k.pushes() {
 		k.unwatch()
 	}
 	if errors.Is(cause, errDisconnected) {
-		k.member.Limit(0)
-		for _, m := range k.receipts.TakeAll(func(*client.Message, string) bool { return true }) {
+		k.Consumer.Limit(0)
+		for _, m := range k.Receipts.TakeAll(func(*client.Message, string) bool { return true }) {
 			_ = m.NackWith(client.NackOptions{Lost: true}) // if the delivery has ended, the broker redelivers it
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	_ = k.member.Close(ctx) // every ACK that a call reported was confirmed before
-	k.receipts.Close()
+	k.Close()
 }

@@ -47,10 +47,10 @@ type receiver struct {
 
 func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.Pool[struct{}], n *counters) *receiver {
 	r := &receiver{stopping: stopping, consumers: gateway.NewPool[*consumer](g), lookups: lookups, counters: n}
-	r.consumers.InUse = func(k *consumer) bool { return k.receipts.Len() > 0 }
+	r.consumers.InUse = (*consumer).HasReceipts
 	r.consumers.Finish = func(k *consumer, cause error) {
 		r.byID.Delete(k.id)
-		k.close(cause)
+		k.leave(cause)
 	}
 	return r
 }
@@ -59,8 +59,7 @@ func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.
 func (r *receiver) detachReceipts() {
 	var detaching sync.WaitGroup
 	for _, found := range r.byID.Range {
-		k := found.(*consumer)
-		detaching.Go(func() { gateway.Detach(k.receipts, k.key) })
+		detaching.Go(found.(*consumer).Detach)
 	}
 	detaching.Wait()
 }
@@ -185,13 +184,13 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		k.dropUseless()
 		return err
 	}
-	timer := r.sendWaits.NewResponse()
-	messages, err := k.poll(ctx, most, timer)
-	timer.Blame(sendwait.Batching)
+	batch, err := gateway.Gather(ctx, k.Consumer, make([]*client.Message, most), gateway.NoByteLimit)
 	if err != nil {
 		s.End(err)
 		return explainTopic(p.key.Topic, err)
 	}
+	messages, timer := batch.Messages, r.sendWaits.NewResponse()
+	batch.StartTimer(timer)
 	if c.stream.Context().Err() != nil { // the client left before it could see them
 		gateway.Release(messages)
 		messages = nil
@@ -213,7 +212,7 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 	}
 	if err := respond(c, out, reserved); err != nil { // clients discard an incomplete response
 		for i, m := range out {
-			messages[i] = k.receipts.Take(m.SystemProperties.GetReceiptHandle())
+			messages[i] = k.Receipts.Take(m.SystemProperties.GetReceiptHandle())
 		}
 		if r.stopping.Err() != nil { // this node has closed the connection
 			gateway.Release(messages)
@@ -263,7 +262,7 @@ func (r *receiver) terminate(_ context.Context, c *call,
 ) (*pb.NotifyClientTerminationResponse, error) {
 	r.consumers.EndMatching(func(key gateway.Key, k *consumer) bool {
 		own := key.Token == c.LoginKey() && key.ClientID == c.clientID && key.Group == in.GetGroup().GetName()
-		return own && (k.pushes() || k.receipts.Len() == 0)
+		return own && (k.pushes() || !k.HasReceipts())
 	})
 	return &pb.NotifyClientTerminationResponse{Status: statusOK}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
@@ -16,58 +15,36 @@ import (
 var errStaleReceipt = refuse(pb.Code_INVALID_RECEIPT_HANDLE, "the receipt is used or expired, is from another node, "+
 	"or the leader has changed: an unfinished message is delivered again")
 
-// holder returns the consumer that issued a receipt to this token and subscription, or nil.
-func (r *receiver) holder(who *caller, sub subscription, handle string) *consumer {
+// settle ends or extends receipts, and returns their results once they are committed.
+func (r *receiver) settle(
+	ctx context.Context, who *caller, sub subscription, how gateway.Settlement, handles ...string,
+) []error {
+	results := gateway.Settler{
+		Caller: gateway.Key{Token: who.LoginKey(), Topic: sub.topic, Group: sub.group},
+		Holder: func(handle string) *gateway.Worker { return r.holder(who, sub, handle) },
+		Connect: func(use func(context.Context, *client.Client) error) error {
+			return lookUp(ctx, r.lookups, who, func(c *client.Client) error { return use(ctx, c) })
+		},
+	}.Start(handles, how).Wait(ctx)
+	for i, err := range results {
+		if errors.Is(err, gateway.ErrUnknownReceipt) {
+			results[i] = errStaleReceipt
+		}
+	}
+	return results
+}
+
+// holder returns the worker that issued a receipt to this token and subscription, or nil.
+func (r *receiver) holder(who *caller, sub subscription, handle string) *gateway.Worker {
 	found, _ := r.byID.Load(consumerID(handle))
 	k, _ := found.(*consumer)
-	if k == nil || k.key.Token != who.LoginKey() || k.key.Topic != sub.topic || k.key.Group != sub.group {
+	if k == nil || k.Key.Token != who.LoginKey() || k.Key.Topic != sub.topic || k.Key.Group != sub.group {
 		return nil
 	}
-	return k
+	return &k.Worker
 }
 
-// settle ends or extends a receipt of this node, or one that a node has issued before it stopped.
-func (r *receiver) settle(
-	ctx context.Context, who *caller, sub subscription, handle string, how gateway.Settlement,
-) error {
-	switch k := r.holder(who, sub, handle); {
-	case k == nil:
-	case how.Action == protocol.SettleExtend:
-		if k.receipts.Extend(handle, how.Lease) {
-			return nil
-		}
-	default:
-		if m := k.receipts.Take(handle); m != nil {
-			return endDelivery(ctx, m, how)
-		}
-	}
-	receipt, err := gateway.ParseReceipt(gateway.Key{Token: who.LoginKey(), Topic: sub.topic, Group: sub.group}, handle)
-	if err == nil {
-		err = lookUp(ctx, r.lookups, who, func(c *client.Client) error { return receipt.Settle(ctx, c, how) })
-	}
-	if errors.Is(err, gateway.ErrUnknownReceipt) {
-		return errStaleReceipt
-	}
-	return err
-}
-
-func endDelivery(ctx context.Context, m *client.Message, how gateway.Settlement) (err error) {
-	if how.Action == protocol.SettleAck {
-		err = m.AckSync(ctx)
-	} else {
-		err = m.NackSync(ctx, how.Nack)
-	}
-	switch {
-	case errors.Is(err, client.ErrDeliveryEnded), errors.Is(err, client.ErrUnknownDelivery):
-		return errStaleReceipt
-	case errors.Is(err, protocol.CodeDLQUnavailable), errors.Is(err, protocol.CodeDLQPathOverflow):
-		return nil // the failure is committed, and the dead letter is the broker's concern
-	default:
-		return err
-	}
-}
-
-// ack responds once the ACKs are committed. It sends them concurrently, so that they share a commit.
+// ack responds once the ACKs are committed.
 func (r *receiver) ack(ctx context.Context, c *call, in *pb.AckMessageRequest) (*pb.AckMessageResponse, error) {
 	sub, err := permitted(c.caller, "RocketMQ AckMessage", in.Topic, in.Group)
 	if err != nil {
@@ -76,23 +53,19 @@ func (r *receiver) ack(ctx context.Context, c *call, in *pb.AckMessageRequest) (
 	if n := len(in.Entries); n == 0 || n > maxEntries {
 		return nil, refuse(pb.Code_BAD_REQUEST, "the request has %d receipts: send 1 to %d", n, maxEntries)
 	}
-	results := make([]*pb.AckMessageResultEntry, len(in.Entries))
-	ackEntry := func(i int) {
-		e := in.Entries[i]
-		err := r.settle(ctx, c.caller, sub, e.ReceiptHandle, gateway.Settlement{Action: protocol.SettleAck})
+	handles := make([]string, len(in.Entries))
+	for i, e := range in.Entries {
+		handles[i] = e.ReceiptHandle
+	}
+	results := make([]*pb.AckMessageResultEntry, len(handles))
+	for i, err := range r.settle(ctx, c.caller, sub, gateway.Settlement{Action: protocol.SettleAck}, handles...) {
 		if err == nil {
 			r.counters.acked.Add(1)
 		}
 		results[i] = &pb.AckMessageResultEntry{
-			MessageId: e.MessageId, ReceiptHandle: e.ReceiptHandle, Status: statusOf(err),
+			MessageId: in.Entries[i].MessageId, ReceiptHandle: handles[i], Status: statusOf(err),
 		}
 	}
-	var others sync.WaitGroup
-	for i := 1; i < len(results); i++ {
-		others.Go(func() { ackEntry(i) })
-	}
-	ackEntry(0)
-	others.Wait()
 	return &pb.AckMessageResponse{Status: summarize(results), Entries: results}, nil
 }
 
@@ -120,9 +93,9 @@ func (r *receiver) changeInvisibleDuration(ctx context.Context, c *call,
 		if !pushes {
 			nack.Reason = protocol.NackRetryNow
 		}
-		err = r.settle(ctx, c.caller, sub, handle, gateway.Settlement{Action: protocol.SettleNack, Nack: nack})
+		err = r.settle(ctx, c.caller, sub, gateway.Settlement{Action: protocol.SettleNack, Nack: nack}, handle)[0]
 	default:
-		err = r.settle(ctx, c.caller, sub, handle, gateway.Settlement{Action: protocol.SettleExtend, Lease: d})
+		err = r.settle(ctx, c.caller, sub, gateway.Settlement{Action: protocol.SettleExtend, Lease: d}, handle)[0]
 	}
 	// Clients replace their handle with this one even after a refusal.
 	return &pb.ChangeInvisibleDurationResponse{Status: statusOf(err), ReceiptHandle: handle}, nil
@@ -136,7 +109,7 @@ func (r *receiver) forwardToDeadLetters(ctx context.Context, c *call,
 		return nil, err
 	}
 	reject := gateway.Settlement{Action: protocol.SettleNack, Nack: client.NackOptions{Reason: protocol.NackReject}}
-	err = r.settle(ctx, c.caller, sub, in.ReceiptHandle, reject)
+	err = r.settle(ctx, c.caller, sub, reject, in.ReceiptHandle)[0]
 	if errors.Is(err, errStaleReceipt) {
 		err = nil // the Java client would repeat the call forever; the message is delivered again
 	}

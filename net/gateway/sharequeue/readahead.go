@@ -7,11 +7,11 @@ import (
 
 const (
 	// A worker is draining a backlog after streakLen batches that are at most streakGap apart. A batch counts if it has
-	// at least minBatch records and at most maxBatchBytes.
-	streakLen     = 16
-	streakGap     = 50 * time.Millisecond
-	minBatch      = 64
-	maxBatchBytes = 1 << 20
+	// at least minBatch records. One of more than largeBatchBytes counts instead while there is plenty of memory.
+	streakLen       = 16
+	streakGap       = 50 * time.Millisecond
+	minBatch        = 64
+	largeBatchBytes = 1 << 20
 	// windowBatches is one batch with the client, one ready and one on its way.
 	windowBatches = 3
 )
@@ -20,6 +20,7 @@ const (
 // get only what they ask for, so no record waits behind a slow one.
 type readAhead struct {
 	setWindow func(records int)
+	hasMemory func() bool
 	lapse     *time.Timer
 
 	mu             sync.Mutex
@@ -28,14 +29,18 @@ type readAhead struct {
 	limited bool
 }
 
-func newReadAhead(setWindow func(records int)) *readAhead {
-	a := &readAhead{setWindow: setWindow}
+func newReadAhead(setWindow func(records int), hasMemory func() bool) *readAhead {
+	a := &readAhead{setWindow: setWindow, hasMemory: hasMemory}
 	a.lapse = time.AfterFunc(streakGap, a.stop)
 	return a
 }
 
 func (a *readAhead) received(records, bytes int) {
-	if records < minBatch || bytes > maxBatchBytes {
+	counts := records >= minBatch
+	if bytes > largeBatchBytes {
+		counts = a.hasMemory()
+	}
+	if !counts {
 		return
 	}
 	a.mu.Lock()

@@ -12,16 +12,18 @@ func TestReadAhead_LastsOnlyWhileAWorkerDrainsABacklog(t *testing.T) {
 		name           string
 		records, bytes int
 		gap            time.Duration
+		scarce         bool
 		want           int64
 	}{
-		{"a backlog", 500, 50_000, streakGap - 1, 1500},
-		{"a slow worker", 500, 50_000, streakGap + 1, 0},
-		{"few records", minBatch - 1, 50_000, 0, 0},
-		{"large records", 500, maxBatchBytes + 1, 0, 0},
+		{"a backlog", 500, 50_000, streakGap - 1, false, 1500},
+		{"a slow worker", 500, 50_000, streakGap + 1, false, 0},
+		{"few records", minBatch - 1, 50_000, 0, false, 0},
+		{"large records", 4, largeBatchBytes + 1, 0, false, 12},
+		{"large records and little memory", 500, largeBatchBytes + 1, 0, true, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var window atomic.Int64
-			a := newReadAhead(func(n int) { window.Store(int64(n)) })
+			a := newReadAhead(func(n int) { window.Store(int64(n)) }, func() bool { return !c.scarce })
 			for range streakLen {
 				time.Sleep(c.gap)
 				a.received(c.records, c.bytes)
@@ -40,7 +42,7 @@ func TestReadAhead_LastsOnlyWhileAWorkerDrainsABacklog(t *testing.T) {
 func TestReadAhead_PausesWhileTheQueueHasLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var window atomic.Int64
-		a := newReadAhead(func(n int) { window.Store(int64(n)) })
+		a := newReadAhead(func(n int) { window.Store(int64(n)) }, nil)
 		for _, limited := range []bool{true, false, true, false} {
 			a.setLimited(limited)
 			for range streakLen {

@@ -24,11 +24,7 @@ const (
 	maxHeldBytes = 16 << 20
 	// maxProcessing is beyond the longest lock, so that the Go client never gives up a lease before its lock ends.
 	maxProcessing = 8 * 24 * time.Hour
-	// gatherTime is how long a receive that has some records waits for more.
-	gatherTime = time.Millisecond
-
-	joinTimeout  = 10 * time.Second
-	leaveTimeout = 3 * time.Second
+	joinTimeout   = 10 * time.Second
 )
 
 // DialFunc returns a Client of this node that has the rights and quotas of a session.
@@ -74,7 +70,8 @@ func (q *Queues) Join(ctx context.Context, m workqueue.Membership) (workqueue.Wo
 	} else if err != nil {
 		return nil, err
 	}
-	return &worker{session: s, ahead: newReadAhead(func(n int) { client.Internal.ReadAhead(s.Value, n) })}, nil
+	ahead := newReadAhead(func(n int) { client.Internal.ReadAhead(s.Value, n) }, s.Account.MayReadAhead)
+	return &worker{session: s, ahead: ahead}, nil
 }
 
 // worker implements workqueue.Worker. Each unsettled record counts as a receipt of the gateway.
@@ -93,7 +90,9 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 			return dst, nil
 		}
 	}
-	messages, firstAt, err := w.gather(ctx, most)
+	w.received = slices.Grow(w.received[:0], most)[:most]
+	batch, err := gateway.Gather(ctx, w.session.Value, w.received, gateway.NoByteLimit)
+	messages := batch.Messages
 	defer clear(messages)
 	n, start := w.session.Account.Hold(len(messages)), len(dst)
 	gateway.Release(messages[n:])
@@ -102,28 +101,11 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 	for i, m := range messages[:n] {
 		r := &dst[start+i]
 		client.Internal.Stored(m, &r.Stored)
-		r.Partition, r.Attempt, r.Delivery, r.ReceivedAt = m.Partition, m.Attempt, m, firstAt
+		r.Partition, r.Attempt, r.Delivery, r.ReceivedAt = m.Partition, m.Attempt, m, batch.ReadyAt
 		size += len(r.Key) + len(r.Value) + len(r.Headers)
 	}
 	w.ahead.received(n, size)
 	return dst, err
-}
-
-func (w *worker) gather(ctx context.Context, most int) (_ []*client.Message, firstAt time.Time, _ error) {
-	w.received = slices.Grow(w.received[:0], most)[:most]
-	n, err := w.session.Value.Receive(ctx, w.received)
-	if err != nil && ctx.Err() == nil {
-		return nil, firstAt, err
-	}
-	firstAt = time.Now()
-	if n > 0 && n < most { // one call returns messages of only one partition
-		ctx, cancel := context.WithTimeout(context.Background(), gatherTime)
-		defer cancel()
-		for more := n; more > 0 && n < most; n += more {
-			more, _ = w.session.Value.Receive(ctx, w.received[n:]) // the next call reports an error
-		}
-	}
-	return w.received[:n], firstAt, nil
 }
 
 func (w *worker) SetLimited(limited bool) { w.ahead.setLimited(limited) }
@@ -133,7 +115,7 @@ func (w *worker) DropContent(records []workqueue.Record) {
 	for i := range records {
 		w.received = append(w.received, records[i].Delivery.(*client.Message))
 	}
-	client.Internal.DropContents(w.received)
+	client.Internal.RecycleContents(w.received)
 	clear(w.received)
 }
 
@@ -167,8 +149,8 @@ func (w *worker) Settle(verdicts []workqueue.Verdict) func(context.Context) erro
 	batch.Ack(accepted...)
 	w.session.Account.Unhold(ended)
 	return func(ctx context.Context) error {
-		err := cmp.Or(batch.Wait(ctx), unrenewed)
-		if errors.Is(err, client.ErrDeliveryEnded) || errors.Is(err, client.ErrUnknownDelivery) {
+		err := gateway.SettleResult(cmp.Or(batch.Wait(ctx), unrenewed))
+		if errors.Is(err, gateway.ErrUnknownReceipt) {
 			return workqueue.ErrNotHeld
 		}
 		return err
@@ -176,9 +158,7 @@ func (w *worker) Settle(verdicts []workqueue.Verdict) func(context.Context) erro
 }
 
 func (w *worker) Close() {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	_ = w.session.Value.Close(ctx) // every acknowledgement that a client was told of had been confirmed before
+	gateway.Leave(w.session.Value)
 	w.session.End(nil)
 	w.session.Release(nil)
 }

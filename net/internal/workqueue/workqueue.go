@@ -39,12 +39,13 @@ type Membership struct {
 // Worker is a member of a work queue. It renews the leases of its deliveries until they are settled. Settle may be
 // called during Receive.
 type Worker interface {
-	// Receive waits for a record until ctx ends, and appends up to most of those that have arrived by then or just
-	// afterwards. An error means that the membership has ended.
+	// Receive waits for a record until ctx ends, and appends up to most of those that are ready. An error means
+	// that the membership has ended.
 	Receive(ctx context.Context, dst []Record, most int) ([]Record, error)
 	// SetLimited says whether the queue has limits. The worker then takes only the records that Receive waits for.
 	SetLimited(limited bool)
-	// DropContent stops counting the bytes of one or more records against the node's memory.
+	// DropContent stops counting the bytes of one or more records against the node's memory. They must no longer be
+	// in use, because their memory is reused.
 	DropContent(records []Record)
 	// Settle sends verdicts, which it does not keep. Its result waits until they are committed.
 	Settle(verdicts []Verdict) (wait func(context.Context) error)

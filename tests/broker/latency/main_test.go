@@ -41,7 +41,10 @@ type report struct {
 	text string
 }
 
-type wait struct{ Kind, Topic, Group, User, Name, Setting, Summary string }
+type wait struct {
+	Kind, Topic, Group, User, Name, Setting, Summary string
+	Count                                            int
+}
 
 func (r report) hasWait(kind string) bool {
 	return slices.ContainsFunc(r.Waits, func(w wait) bool { return w.Kind == kind })

@@ -106,15 +106,12 @@ func TestSendWaits_AQuotaIsTimed(t *testing.T) {
 	awaitSendWait(t, f, "consume_quota", nil, func(r report, _ wait) bool { return r.Delivery.P50Ms > 200 })
 }
 
-func TestSendWaits_GatewaysTimeTheirBatches(t *testing.T) {
+func TestSendWaits_GatewaysDoNotWaitToFillABatch(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		consume         func(*scenario)
-		target, setting string
-	}{
-		"http":     {receiveBatchesOverHTTP, "20ms", "max=100"},
-		"rocketmq": {receiveBatchesOverRocketMQ, "0.5ms", "batch_size=32"},
-		"share":    {func(s *scenario) { keepPolling(s, kgo.ShareGroup(s.name)) }, "0.5ms", ""},
+	for name, consume := range map[string]func(*scenario){
+		"http":     receiveBatchesOverHTTP,
+		"rocketmq": receiveBatchesOverRocketMQ,
+		"share":    func(s *scenario) { keepPolling(s, kgo.ShareGroup(s.name)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -123,9 +120,14 @@ func TestSendWaits_GatewaysTimeTheirBatches(t *testing.T) {
 			s := newScenario(t, f, name, "")
 			s.createGroup(workQueue)
 			publish(t, s.root, name, 100, 4*time.Millisecond)
-			c.consume(s)
-			awaitSendWait(t, f, "batching", []string{"--target", c.target}, func(r report, w wait) bool {
-				return w.Topic == name && w.Setting == c.setting && r.Delivery.P99Ms >= 1
+			consume(s)
+			await.Until(t, "few messages wait for their batch", func() error {
+				r := measureAs(t, f, "root", "--target", "0.5ms")
+				isCommon := func(w wait) bool { return w.Kind == "batching" && w.Count > r.Delivery.Count/4 }
+				if r.Delivery.Count == 0 || slices.ContainsFunc(r.Waits, isCommon) {
+					return errors.New(r.text)
+				}
+				return nil
 			})
 		})
 	}

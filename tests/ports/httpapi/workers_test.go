@@ -1,6 +1,11 @@
 package httpapi
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,5 +54,79 @@ func TestAPI_ALastAttemptIsReceivedAlone(t *testing.T) {
 	c.ok("POST topics/t/groups/g/nack?then=retry-now", `{"receipts":["`+strings.Join(receipts, `","`)+`"]}`, "count=3")
 	for range 3 {
 		c.ok("POST topics/t/groups/g/receive?max=10&wait_ms=30000&lease_ms=600000", "", "messages.#=1", "messages.0.attempt=2")
+	}
+}
+
+const receiveJob = "POST topics/t/groups/g/receive?lease_ms=600000&wait_ms="
+
+// startQueue returns a caller of a new broker, whose work queue g has n jobs.
+func startQueue(t *testing.T, settings string, n int) caller {
+	c := callerOf(t, start(t, map[string]any{}), "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	c.ok("PUT topics/t/groups/g", `{"settings":{"shared":true`+settings+`}}`)
+	c.ok("POST topics/t/messages", jobs(n))
+	return c
+}
+
+func ackList(receipts ...string) string { return `{"ack":["` + strings.Join(receipts, `","`) + `"]}` }
+
+func (c caller) awaitAcknowledged(sequence int) {
+	c.t.Helper()
+	c.eventually(fmt.Sprintf("GET topics/t/partitions/0/messages/%d/trace?group=g", sequence), "groups.0.state=acknowledged")
+}
+
+func TestAPI_AReceiveAcknowledgesTheLastJob(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, `,"max_in_flight":1`, 3) // each job can only follow the acknowledgement of the last
+	got := c.ok(receiveJob+"30000", `{"ack":[]}`, "messages.0.sequence=1")
+	for _, next := range []string{"2", "3"} {
+		got = c.ok(receiveJob+"30000", ackList(got.get("messages.0.receipt")), "messages.0.sequence="+next, "unconfirmed=")
+	}
+	c.ok(receiveJob+"100", ackList(got.get("messages.0.receipt")), "messages.#=0", "unconfirmed=")
+	c.awaitAcknowledged(3)
+}
+
+func TestAPI_AReceiveListsRefusedReceiptsAndGoesOn(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, "", 3)
+	first := c.ok(receiveJob+"30000", "").get("messages.0.receipt")
+	c.ok(receiveJob+"30000", ackList("unknown", first), "messages.0.sequence=2", `unconfirmed=["unknown"]`)
+	c.awaitAcknowledged(1)
+	c.ok(receiveJob+"30000", ackList(first), "messages.0.sequence=3", "unconfirmed.#=1", "unconfirmed.0="+first)
+}
+
+func TestAPI_AnInvalidReceiveAcknowledgesNothing(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, "", 1)
+	got := c.ok(receiveJob+"30000", "")
+	receipt := got.get("messages.0.receipt")
+	c.refused(receiveJob+"1", ackList(receipt), 422, "wait_ms")
+	c.refused(receiveJob+"100", ackList(slices.Repeat([]string{receipt}, 101)...), 422, "ack")
+	c.refused(receiveJob+"100", got.receipt(), 422, "receipts")
+	c.ok("POST topics/t/groups/g/ack", got.receipt(), "count=1")
+}
+
+func TestAPI_AnAcknowledgementDoesNotWaitForThePoll(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, "", 1)
+	body := ackList(c.ok(receiveJob+"30000", "").get("messages.0.receipt"))
+	ctx, cutOff := context.WithCancel(t.Context())
+	defer cutOff()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost,
+		c.base+"/api/v1/topics/t/groups/g/receive?wait_ms=30000", strings.NewReader(body))
+	check(t, err)
+	req.Header.Set("Content-Type", "application/json")
+	ended := make(chan error, 1)
+	go func() {
+		resp, err := http.DefaultClient.Do(req)
+		if err == nil {
+			resp.Body.Close()
+		}
+		ended <- err
+	}()
+	c.awaitAcknowledged(1)
+	cutOff()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Errorf("the poll ended before the job was acknowledged, with %v", err)
 	}
 }

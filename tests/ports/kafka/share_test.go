@@ -423,6 +423,18 @@ func TestShareGroup_GetsTheSameRecordsAsFetch(t *testing.T) {
 	b.sameAsFetch(2*2*6+2, shareTopic, "stamped")
 }
 
+func TestShareGroup_LargeRecordsKeepTheirBytesWhileBuffersAreReused(t *testing.T) {
+	const n = 200
+	b := startJobs(t)
+	c := newClient(t, b.addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	for i := range n {
+		value := strings.Repeat(fmt.Sprintf("%4d", i), 40_000+i%3*1000)
+		c.Produce(b.ctx, &kgo.Record{Topic: shareTopic, Value: []byte(value)}, nil)
+	}
+	check(t, c.Flush(b.ctx))
+	b.sameAsFetch(n, shareTopic)
+}
+
 func TestShareGroup_CrossesTheGapsOfCompaction(t *testing.T) {
 	b := startJobs(t)
 	b.cli("topics", "create", "prices", "--partitions", "1", "--compact", "--compact-max-lag", "10s")

@@ -98,7 +98,8 @@ var usages = map[string]usage{
 	"reset-kafka-group": {tagGroups, needsAdmin + " Reset a share group as a work queue instead." + idle},
 
 	"receive": {tagConsuming, needsConsume + " It creates the group if necessary. " +
-		"All requests with one token share one member, which holds up to 100 messages."},
+		"It returns as soon as a message is ready. The optional body acknowledges earlier messages, which saves a " +
+		"request for each job. All requests with one token share one member, which holds up to 100 messages."},
 	"acknowledge": {tagConsuming, settles},
 	"fail":        {tagConsuming, settles},
 	"extend":      {tagConsuming, settles},

@@ -112,7 +112,14 @@ var messageTypes = map[string]goType{
 		"at":           timestamp,
 	}},
 
-	"httpapi.receiveResult":   {about: "The messages that the caller now holds"},
+	"httpapi.receiveRequest": {"What the caller has finished since its last receive", fields{
+		"ack": receipts.and(doc("Receipts to acknowledge, as with `ack`. They take effect at once, even if the receive " +
+			"then waits or fails. After an error, repeat the request or send them to `ack`")),
+	}},
+	"httpapi.receiveResult": {"The messages that the caller now holds", fields{
+		"unconfirmed": doc("The receipts in `ack` for which `ack` would have returned 409. Their messages are delivered " +
+			"again, unless an earlier request has finished them. All other receipts are durably acknowledged"),
+	}},
 	"httpapi.receivedMessage": {"A message that awaits acknowledgement", fields{"stored_at": timestamp}},
 	"httpapi.ackRequest":      {"Received messages", fields{"receipts": receipts}},
 	"httpapi.nackRequest":     {"Received messages that have failed", fields{"receipts": receipts}},
