@@ -142,7 +142,7 @@ func (a *API) addRoutes() {
 	handle(a, "POST "+topic+"/partitions/{partition}/purge", "purge-partition", needs(access.ManageTopic),
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 
-	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", connected(a, publish))
+	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", a.publish)
 	handle(a, "POST "+topic+"/cancel", "cancel", cancels,
 		"Keep every consumer group from starting a message", connected(a, cancelMessage))
 	handle(a, "GET "+topic+"/messages", "list-messages", needs(access.Read),

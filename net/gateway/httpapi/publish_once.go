@@ -9,7 +9,8 @@ import (
 )
 
 // publishOnce serves a publish with dedup_ms. It leaves retries to the caller, for whom they are safe.
-func publishOnce(ctx context.Context, c *client.Client, in *publishInput, records []client.Record) ([]position, error) {
+func publishOnce(ctx context.Context, c *client.Client, topic string, in storeOptions, records []client.Record,
+) ([]position, error) {
 	opts := client.OnceOptions{
 		Window: time.Duration(in.DedupMs) * time.Millisecond, Route: in.route(), Murmur2: in.Murmur2, FailFast: true,
 	}
@@ -18,7 +19,7 @@ func publishOnce(ctx context.Context, c *client.Client, in *publishInput, record
 			return nil, fmt.Errorf("message %d: %w", i+1, err)
 		}
 	}
-	results, err := c.PublishOnceBatch(ctx, in.Topic, records, opts)
+	results, err := c.PublishOnceBatch(ctx, topic, records, opts)
 	var stored []position
 	for _, r := range results {
 		if r.Err == nil {
