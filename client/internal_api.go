@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -98,4 +99,24 @@ func (internalAPI) RunHeldBatches(
 // a failure from Flush.
 func (internalAPI) SendAsync(ctx context.Context, p *Producer, m *Record, done func(Result, error)) *Future {
 	return p.sendAsync(ctx, m, done)
+}
+
+// SendRouted is Producer.SendFunc with route in place of ProducerOptions.Route. It may be nil.
+func (internalAPI) SendRouted(ctx context.Context, p *Producer, m *Record, route routeFunc, done func(Result, error),
+) error {
+	return p.enqueue(ctx, m, route, nil, done)
+}
+
+// HasEnded reports whether p can no longer publish to some or all of its partitions.
+func (internalAPI) HasEnded(p *Producer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closed || slices.ContainsFunc(p.sessions, func(s *producerSession) bool { return s.endErr != nil })
+}
+
+// WithSharedProducerIDs is for a server that keeps opening Producers. Those of all Clients that get the option continue
+// the producer ids of closed ones, and keep their ids after a refusal where that is safe.
+func (internalAPI) WithSharedProducerIDs() Option {
+	spares := &spareProducerIDs{byPartition: map[uint64][]spareProducerID{}}
+	return func(c *config) { c.spareIDs = spares }
 }

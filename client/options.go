@@ -19,7 +19,8 @@ import (
 type config struct {
 	link           link.Config
 	readPreference ReadPreference
-	gatewayMemory  MemoryLimit // nil without WithGateway
+	gatewayMemory  MemoryLimit       // nil without WithGateway
+	spareIDs       *spareProducerIDs // nil without WithSharedProducerIDs
 	// maxDraftMessages, unless 0, replaces the constant of that name. Tests use it to get a PUB for each message.
 	maxDraftMessages int
 

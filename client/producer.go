@@ -35,6 +35,7 @@ type Producer struct {
 	opts           ProducerOptions
 	topic          Topic
 	publishFlags   uint16
+	spareIDs       *spareProducerIDs
 	partitionCount partitionCountTracker // the latest known count of a plain topic
 	// the partitions in use; catches up with partitionCount in addPartitions
 	routablePartitionCount partitionCountTracker
@@ -75,7 +76,7 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
 	}
 	p := &Producer{opts: opts, publishFlags: uint16(opts.Durability), wakeup: make(chan struct{}),
-		unreportedFailures: new(unreportedFailures)}
+		unreportedFailures: new(unreportedFailures), spareIDs: c.options.spareIDs}
 	p.callbacksIdle.L = &p.mu
 	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		p.topic, p.keyHash, err = c.lookUpWithKeyHash(ctx, topic)
@@ -147,7 +148,7 @@ func acquireSendWaiter() *sendWaiter {
 // Send publishes a message and waits for the result. If ctx ends first, the message may still be stored.
 func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 	w := acquireSendWaiter()
-	if err := p.enqueue(ctx, &m, nil, w.wake); err != nil {
+	if err := p.enqueue(ctx, &m, p.opts.Route, nil, w.wake); err != nil {
 		sendWaiterPool.Put(w)
 		return Result{}, err
 	}
@@ -189,11 +190,15 @@ func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 // After a failure nothing more is sent until done returns, so done can cancel the context of later messages. Messages
 // of Send and SendFunc that were accepted meanwhile then fail with that context's error.
 func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, error)) error {
-	return p.enqueue(ctx, &m, nil, done)
+	return p.enqueue(ctx, &m, p.opts.Route, nil, done)
 }
 
-// enqueue checks a message and queues it after the others.
-func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
+// routeFunc is the type of ProducerOptions.Route.
+type routeFunc = func(key []byte, partitions uint16) uint16
+
+// enqueue checks a message and queues it after the others. route may be nil.
+func (p *Producer) enqueue(ctx context.Context, m *Record, route routeFunc, future *Future, f func(Result, error),
+) error {
 	var headers *[]byte
 	if m.Properties.anySet() {
 		headers = headerBufferPool.Get().(*[]byte)
@@ -204,7 +209,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
 	}
 	out.future, out.callback, out.tag = future, f, m.Tag
-	return p.admit(ctx, m.Key, &out)
+	return p.admit(ctx, m.Key, route, &out)
 }
 
 // prepareMessage validates m and fills in out, which must be zero. The caller then sets the future or callback. headers
@@ -242,16 +247,16 @@ func (p *Producer) prepareMessage(m *Record, out *outgoingMessage, headers *[]by
 }
 
 // admit routes a message by key and accepts it once there is capacity.
-func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) error {
+func (p *Producer) admit(ctx context.Context, key []byte, route routeFunc, m *outgoingMessage) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	part, err := p.choosePartition(key, int(m.size))
+	part, err := p.choosePartition(key, route, int(m.size))
 	if err != nil {
 		return err
 	}
 	if p.atCapacity(part, int(m.size)) {
 		var move func(*Producer, int) *producerPartition
-		if p.canBalance(key) {
+		if p.canBalance(key, route) {
 			move = (*Producer).balancedPartition
 		}
 		if part, err = p.awaitCapacity(ctx, part, int(m.size), move); err != nil {
@@ -389,18 +394,18 @@ func (p *Producer) longestFailingError() error {
 }
 
 // canBalance reports whether a message with this key may go to any replica group.
-func (p *Producer) canBalance(key []byte) bool {
-	return p.spread != nil && len(key) == 0 && p.opts.Route == nil
+func (p *Producer) canBalance(key []byte, route routeFunc) bool {
+	return p.spread != nil && len(key) == 0 && route == nil
 }
 
 // choosePartition picks the partition of a message.
-func (p *Producer) choosePartition(key []byte, size int) (*producerPartition, error) {
+func (p *Producer) choosePartition(key []byte, route routeFunc, size int) (*producerPartition, error) {
 	partitions := uint16(len(p.allPartitions))
 	if p.spread != nil && len(key) > 0 {
 		partitions = p.spread.keyPartitionCount
 	}
-	if p.opts.Route != nil {
-		id := p.opts.Route(key, partitions)
+	if route != nil {
+		id := route(key, partitions)
 		if int(id) >= len(p.allPartitions) {
 			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d",
 				p.topic.Name, id, len(p.allPartitions))

@@ -148,7 +148,7 @@ func (b *batchAdmission) route() error {
 		if b.usesStickyPartition(m) {
 			continue
 		}
-		part, err := b.producer.choosePartition(m.Key, 0)
+		part, err := b.producer.choosePartition(m.Key, b.producer.opts.Route, 0)
 		if err != nil {
 			return err
 		}

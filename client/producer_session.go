@@ -133,6 +133,8 @@ type producerPartition struct {
 	globalID             uint16 // its number in the topic
 	producerID           uint64
 	nextSeq              uint64         // the next message's sequence
+	hasSent              bool           // a message has had a sequence
+	unusedSeq            uint64         // unless 0, where the sequence can restart without a new id
 	pendingCount         int            // messages in flight, in retryQueue and in drafts
 	pendingBytes         int            // the size of those messages
 	inflightMessageCount int            // messages in flight
@@ -231,8 +233,7 @@ func (s *producerSession) resend(part *producerPartition) {
 		return
 	}
 	if part.needsNewProducerID {
-		part.producerID = s.newProducerID()
-		part.nextSeq = 1
+		s.restartSequence(part)
 		s.renumber(&part.retryQueue)
 	}
 	part.needsNewProducerID, part.needsBackoff, part.retrying = false, false, false
@@ -255,6 +256,10 @@ func (s *producerSession) renumber(queue *container.Deque[pendingFrame]) {
 // assignSequence writes the partition's producer id and the next sequence into e's frame.
 func (e *pendingFrame) assignSequence() {
 	part := e.part
+	if !part.hasSent {
+		part.hasSent = true
+		part.session.spareIDs.take(part)
+	}
 	e.seq = part.nextSeq
 	part.nextSeq += uint64(e.count)
 	if part.producerID == 0 {
@@ -306,7 +311,7 @@ func (s *producerSession) resumeSendingOrRetry(part *producerPartition) {
 func (s *producerSession) timeOutPartition(part *producerPartition, cause error) {
 	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.globalID, ErrDeliveryTimeout,
 		cause))
-	part.needsNewProducerID = !s.opts.Plain
+	part.needsNewProducerID, part.unusedSeq = !s.opts.Plain, 0
 	part.backoffCount, part.failingSince, part.lastErr, part.failFastErr = 0, time.Time{}, nil, nil
 	s.failureLogged = false // no recovery needs to be logged, because the senders get the errors
 	s.resend(part)
@@ -420,7 +425,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	s.mu.Lock()
 	for i := range s.inflight.Len() {
 		if e := s.inflight.At(i); e.chunk.TakenByWriter(e.chunkOffset) { // otherwise it was never sent
-			e.sentBefore = true
+			e.sentBefore, e.part.unusedSeq = true, 0 // it may yet reach the broker over the old connection
 		}
 	}
 	s.outbox.Reset()
@@ -692,6 +697,7 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	case code.Retriable():
 		if s.opts.FailFast && !s.opts.Plain && isAdmissionRefusal(code) && !e.sentBefore && part.retryQueue.Len() == 0 {
 			part.failFastErr = refusal
+			s.noteRefusal(&e, true)
 		}
 		s.recordFailure(part, refusal)
 		part.retrying, part.needsBackoff = true, true
@@ -710,10 +716,12 @@ func (s *producerSession) onRefused(refusal *protocol.Error) error {
 		s.queueWarning("the broker has no deduplication state for this producer; switching to a new producer id",
 			"topic", s.topic.Name, "partition", part.globalID, "cause", refusal)
 		part.producerIDResetCount++
+		s.noteRefusal(&e, false)
 		part.retrying, part.needsNewProducerID = true, true
 		s.holdForRetry(e)
 	default:
-		// It is unknown whether this sequence was used, so the later messages are renumbered.
+		// The broker may have used this sequence or not, so the later messages are renumbered.
+		s.noteRefusal(&e, code == protocol.CodeInvalidTopic)
 		s.clearFailures(part)
 		if code == protocol.CodeInternal {
 			part.internalErrorAt = time.Now()
@@ -830,6 +838,7 @@ func (s *producerSession) OnEnded(err error) {
 		s.holdForRetry(e) // through the retry queue, so that failures are reported in order
 	}
 	for _, part := range s.ownPartitions {
+		s.spareIDs.put(part)
 		s.failAll(part, err)
 	}
 	s.wakeWaiters()

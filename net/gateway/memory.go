@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/headroom"
 )
@@ -14,6 +15,8 @@ import (
 // has its own budget, so that a full one never stops the calls that would drain it.
 type Memory struct {
 	Sessions, Requests, Deliveries, Responses, Receipts *Budget
+	// SharedProducerIDs is an option for every Client that publishes on behalf of a caller.
+	SharedProducerIDs client.Option
 	// uploads holds large requests until they are charged to Requests; see Upload.
 	uploads *budget.Share
 	// turns paces receives while Deliveries is contended. Nobody knows the size of what a receive will bring. If all
@@ -39,6 +42,8 @@ func NewMemory(pool *budget.Pool, lasting budget.Kind) *Memory {
 			"responses that consumers have yet to read", reserve),
 		Receipts: newBudget(pool, budget.Spec{Name: "gateway_receipts", Kind: lasting, Max: 128 << 20},
 			"receipts of unacknowledged messages", 0),
+		SharedProducerIDs: client.Internal.WithSharedProducerIDs(),
+
 		uploads:   pool.Open(budget.Spec{Name: "gateway_uploads", Max: maxUploadBytes}),
 		turns:     newBudget(nil, budget.Spec{Max: maxDeliveryBytes}, "", 0),
 		blindRead: make(chan struct{}, 1),

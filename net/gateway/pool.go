@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -24,8 +25,13 @@ type Pool[V any] struct {
 	Finish func(value V, cause error)
 
 	gateway *Gateway
-	mu      sync.Mutex
-	byKey   map[Key]*Session[V]
+	// evictsIdle lets a new session take the place of one that no call uses.
+	evictsIdle bool
+
+	mu        sync.Mutex
+	byKey     map[Key]*Session[V]
+	releases  uint64      // counts the calls of Release
+	lastEnded *Session[V] // nil once it has closed
 }
 
 // NewPool returns a pool whose sessions count against g's limit and end with g.
@@ -44,11 +50,13 @@ type Session[V any] struct {
 	pool   *Pool[V]
 	opened chan struct{} // closed when Client, Value and err are set
 	err    error
+	closed chan struct{} // closed when the session counts against no limit any more
 
 	// Guarded by pool.mu.
-	calls int
-	idle  *time.Timer
-	stop  context.CancelCauseFunc
+	calls       int
+	lastRelease uint64 // of pool.releases
+	idle        *time.Timer
+	stop        context.CancelCauseFunc
 }
 
 // Opener makes the value of a new session, whose Client is set. If the value has a method Topic, like a Producer, the
@@ -58,6 +66,9 @@ type Opener[V any] func(context.Context, *Session[V]) (V, error)
 // Get returns the session of key, and opens it if there is none. The caller must release it.
 func (p *Pool[V]) Get(ctx context.Context, who Caller, key Key, open Opener[V]) (*Session[V], error) {
 	s, err := p.acquire(who, key, open)
+	for err != nil && p.evictIdle(ctx, who.User, err) {
+		s, err = p.acquire(who, key, open)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +100,7 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 		g.shares.Release(who.User)
 		return nil, err
 	}
-	s := &Session[V]{Key: key, pool: p, opened: make(chan struct{}), calls: 1}
+	s := &Session[V]{Key: key, pool: p, opened: make(chan struct{}), closed: make(chan struct{}), calls: 1}
 	s.Account = newAccount(g.opts.Memory, who.User)
 	s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) })
 	if err != nil {
@@ -99,6 +110,40 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 	}
 	s.idle, p.byKey[key] = time.AfterFunc(g.opts.IdleTimeout, s.expire), s
 	return s, nil
+}
+
+// evictIdle closes the least recently used idle session, preferably one of user's, and waits for that. It reports
+// whether a call that got refusal should try again.
+func (p *Pool[V]) evictIdle(ctx context.Context, user string, refusal error) bool {
+	limit, _ := errors.AsType[*LimitError](refusal)
+	if !p.evictsIdle || errors.Is(refusal, ErrStopping) || (limit != nil && limit.processFull) {
+		return false
+	}
+	p.mu.Lock()
+	var own, others *Session[V]
+	for _, s := range p.byKey {
+		oldest := &others
+		if s.Account.user == user {
+			oldest = &own
+		}
+		if s.calls == 0 && (*oldest == nil || s.lastRelease < (*oldest).lastRelease) {
+			*oldest = s
+		}
+	}
+	if idle := cmp.Or(own, others); idle != nil {
+		idle.endLocked(nil)
+	}
+	closing := p.lastEnded
+	p.mu.Unlock()
+	if closing == nil {
+		return false
+	}
+	select {
+	case <-closing.closed:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // Find returns the open session of key, which the caller must release, or nil.
@@ -125,6 +170,7 @@ func (p *Pool[V]) EndMatching(match func(Key, V) bool) {
 }
 
 func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
+	defer s.markClosed()
 	g := s.pool.gateway
 	g.open.Add(1)
 	defer g.open.Add(-1)
@@ -139,7 +185,7 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	}
 	opening, cancel := context.WithTimeout(ctx, g.opts.OpenTimeout)
 	s.Client, s.err = dial(opening, who.Token, who.Remote, client.WithName(who.Name),
-		client.WithTokenSource(who.TokenSource), client.WithGateway(s.Account))
+		client.WithTokenSource(who.TokenSource), client.WithGateway(s.Account), g.opts.Memory.SharedProducerIDs)
 	if s.err == nil {
 		defer s.Client.Close()
 		s.Value, s.err = open(opening, s)
@@ -159,6 +205,15 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	}
 }
 
+func (s *Session[V]) markClosed() {
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if s.pool.lastEnded == s {
+		s.pool.lastEnded = nil
+	}
+	close(s.closed)
+}
+
 func (s *Session[V]) isOpen() bool {
 	select {
 	case <-s.opened:
@@ -173,6 +228,8 @@ func (s *Session[V]) isOpen() bool {
 func (s *Session[V]) Release(err error) {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
+	s.pool.releases++
+	s.lastRelease = s.pool.releases
 	switch s.calls--; {
 	case s.calls < 0:
 		panic("gateway: a session was released more often than it was acquired")
@@ -181,6 +238,17 @@ func (s *Session[V]) Release(err error) {
 		s.endLocked(err)
 	case s.calls == 0 && s.pool.byKey[s.Key] == s:
 		s.idle.Reset(s.pool.gateway.opts.IdleTimeout)
+	case s.calls == 0:
+		s.endLocked(nil)
+	}
+}
+
+// retire gives later calls a new session, and lets the current ones finish. The caller must be one of them.
+func (s *Session[V]) retire() {
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if s.pool.byKey[s.Key] == s {
+		delete(s.pool.byKey, s.Key)
 	}
 }
 
@@ -207,6 +275,7 @@ func (s *Session[V]) End(cause error) {
 func (s *Session[V]) endLocked(cause error) {
 	if s.pool.byKey[s.Key] == s {
 		delete(s.pool.byKey, s.Key)
+		s.pool.lastEnded = s
 	}
 	s.idle.Stop()
 	s.stop(cause)

@@ -74,6 +74,8 @@ type API struct {
 	mux       *http.ServeMux
 	spec      huma.API
 	receivers *receivers
+	producers *gateway.Gateway
+	publisher *gateway.Publisher
 	relay     relay
 	scans     chan struct{}
 	latency   *latencyWatcher
@@ -101,6 +103,8 @@ func New(opts Options) *API {
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
 	a.latency = newLatencyWatcher(opts.LatencySource, opts.Latency, &a.relay)
 	a.receivers = newReceivers(opts.Dial, opts.Memory)
+	a.producers = newProducerGateway(&opts)
+	a.publisher = gateway.NewPublisher(a.producers)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
 	a.monitor.Latency = opts.Latency
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
@@ -185,10 +189,11 @@ func (a *API) addRoutes() {
 	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", a.redrive)
 }
 
-// Close ends the history, latency measurements, and the group memberships of HTTP receivers.
+// Close ends the history, latency measurements, the producers, and the group memberships of HTTP receivers.
 func (a *API) Close() {
 	a.stopMonitor()
 	a.latency.stop()
+	a.producers.Close()
 	a.receivers.gateway.Close()
 }
 

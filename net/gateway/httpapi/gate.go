@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/gateway"
 )
 
 // wrongTokenDelay slows down guessing, as on the client port.
@@ -48,6 +49,12 @@ type caller struct {
 type callerKey struct{}
 
 func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
+
+func (c *caller) identity() gateway.Caller {
+	return gateway.Caller{
+		User: c.User(), Token: c.token, Remote: c.remote, Name: c.userAgent, TokenSource: c.TokenSource(),
+	}
+}
 
 // sees reports whether the caller may know of a topic, or of its group if that is not empty.
 func (c *caller) sees(topic, group string) bool {

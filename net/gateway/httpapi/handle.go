@@ -83,7 +83,7 @@ func (a *API) dial(ctx context.Context) (*client.Client, error) {
 		return nil, err
 	}
 	who := callerOf(ctx)
-	return a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent))
+	return a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent), a.opts.Memory.SharedProducerIDs)
 }
 
 // The types below are exported because huma binds only exported embedded fields.

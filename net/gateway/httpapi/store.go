@@ -1,20 +1,25 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/net/gateway"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// lastAttemptTime is how long before its deadline a refused publish stops retrying, so that its outcome is known.
-const lastAttemptTime = time.Second
+const (
+	// lastAttemptTime is how long before its deadline a refused publish stops retrying, so that its outcome is known.
+	lastAttemptTime = time.Second
+	// producerIdle is how long an unused producer stays open.
+	producerIdle = 5 * time.Second
+)
 
 // storeOptions are the parameters of a publish.
 type storeOptions struct {
@@ -23,55 +28,83 @@ type storeOptions struct {
 	DedupMs   int
 }
 
-// route returns nil unless the request names a partition.
-func (in storeOptions) route() func(key []byte, partitions uint16) uint16 {
-	if in.Partition == nil {
-		return nil
-	}
-	return func([]byte, uint16) uint16 { return *in.Partition }
-}
-
 type position struct {
 	Partition uint16 `json:"partition"`
 	Sequence  uint64 `json:"sequence"`
 	Duplicate *bool  `json:"duplicate,omitempty"`
 }
 
+// newProducerGateway returns the gateway of the API's producers. It has room for one for each request in progress.
+func newProducerGateway(opts *Options) *gateway.Gateway {
+	requests := maxRequests
+	if opts.Gate != nil {
+		requests, _ = opts.Gate.Slots.limits()
+	}
+	return gateway.New(gateway.Options{
+		Dial: opts.Dial, Memory: opts.Memory,
+		MaxSessions: 2 * requests, IdleTimeout: producerIdle, OpenTimeout: requestTimeout,
+		Refuse: func(user string, held, limit int) error { return shareUsedUp(user, held, limit, "producers") },
+	})
+}
+
 // store publishes the valid records of a request, and returns their positions.
-func (a *API) store(ctx context.Context, topic string, records []client.Record, in storeOptions,
-) (stored []position, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+func (a *API) store(ctx context.Context, topic string, records []client.Record, in storeOptions) ([]position, error) {
+	if err := needToken(ctx); err != nil {
+		return nil, err
+	}
+	deadline := time.Now().Add(requestTimeout)
+	opts := gateway.PublishOptions{
+		Partition: in.Partition, Murmur2: in.Murmur2, GiveUp: deadline.Add(-lastAttemptTime),
+		DedupWindow: time.Duration(in.DedupMs) * time.Millisecond,
+	}
+	for i := 0; i < len(records) && in.DedupMs != 0; i++ {
+		if err := (client.OnceOptions{Window: opts.DedupWindow}).Validate(records[i]); err != nil {
+			return nil, fmt.Errorf("message %d: %w", i+1, err)
+		}
+	}
+	who := callerOf(ctx)
+	// Each host has its own producer, because the audit log names the address of a producer's first caller.
+	host, _, _ := net.SplitHostPort(who.remote)
+	key := gateway.Key{Token: who.LoginKey(), Topic: topic, ClientID: host}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	c, err := a.dial(ctx)
-	if err != nil {
+	outcomes, err := a.publisher.Publish(ctx, who.identity(), key, records, opts)
+	switch {
+	case err != nil:
 		return nil, err
+	case in.DedupMs != 0:
+		return positionsOnce(outcomes)
 	}
-	defer c.Close()
-	if in.DedupMs != 0 {
-		return publishOnce(ctx, c, topic, in, records)
-	}
-	opts := client.ProducerOptions{FailFast: true, Route: in.route(), Murmur2: in.Murmur2 && in.Partition == nil}
-	p, err := c.NewProducer(ctx, topic, opts)
-	if err != nil {
-		return nil, err
-	}
-	partition := in.Partition
-	if n := p.Topic().Partitions; partition != nil && *partition >= n {
-		return nil, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
-	}
-	deadline, _ := ctx.Deadline()
-	outcomes := chargesOf(ctx).memory.Publish(ctx, p, callerOf(ctx).User(), records, deadline.Add(-lastAttemptTime))
+	return positions(outcomes)
+}
+
+func positions(outcomes []gateway.Outcome) ([]position, error) {
 	if !slices.ContainsFunc(outcomes, func(o gateway.Outcome) bool { return !errors.Is(o.Err, client.ErrNotStored) }) {
 		return nil, outcomes[0].Err
 	}
+	stored := make([]position, len(outcomes))
 	for i, o := range outcomes {
 		const partly = "%d of %d messages are stored, and the rest may or may not be"
 		if errors.Is(o.Err, client.ErrNotStored) { // its own status would say that nothing is stored
-			return nil, problem(http.StatusGatewayTimeout, partly+": %v", i, len(records), o.Err)
+			return nil, problem(http.StatusGatewayTimeout, partly+": %v", i, len(outcomes), o.Err)
 		} else if o.Err != nil {
-			return nil, fmt.Errorf(partly+": %w", i, len(records), o.Err)
+			return nil, fmt.Errorf(partly+": %w", i, len(outcomes), o.Err)
 		}
-		stored = append(stored, position{Partition: o.Partition, Sequence: o.Sequence})
+		stored[i] = position{Partition: o.Partition, Sequence: o.Sequence}
 	}
 	return stored, nil
+}
+
+// positionsOnce is positions for a publish with dedup_ms, which is safe to repeat.
+func positionsOnce(outcomes []gateway.Outcome) (stored []position, err error) {
+	for _, o := range outcomes {
+		if err = cmp.Or(err, o.Err); o.Err == nil {
+			stored = append(stored, position{o.Partition, o.Sequence, new(o.Deduplicated)})
+		}
+	}
+	if err != nil && len(stored) > 0 {
+		err = fmt.Errorf("%d of %d messages are stored; repeat the request within dedup_ms for the rest: %w",
+			len(stored), len(outcomes), err)
+	}
+	return stored, err
 }

@@ -24,16 +24,9 @@ const maxEntries = 1024
 var errBodyTooLarge = refuse(pb.Code_MESSAGE_BODY_TOO_LARGE, "the bodies of a request may have %d bytes, uncompressed",
 	maxBodyBytes)
 
-// producerOptions bound what a Producer keeps for calls that have given up.
-var producerOptions = client.ProducerOptions{
-	MaxBufferedBytes: 16 << 20, DeliveryTimeout: 30 * time.Second, FailFast: true,
-}
-
-type producer = pooled[*client.Producer]
-
 // publisher serves SendMessage, with a Producer for each token and topic.
 type publisher struct {
-	producers    *gateway.Pool[*producer]
+	producers    *gateway.Publisher
 	transactions *transactions
 	counters     *counters
 	now          func() time.Time
@@ -172,21 +165,15 @@ func decompressor(compressed []byte) (io.Reader, error) {
 // publish stores the records in order. It returns an error only if it stored none, as far as it knows.
 func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 	records []client.Record, now time.Time,
-) (entries []*pb.SendResultEntry, failure error) {
-	s, err := p.producers.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic}, openProducer)
+) (entries []*pb.SendResultEntry, err error) {
+	opts := gateway.PublishOptions{
+		ClientID: who.clientID,
+		// A recall cancels one position, so a second copy of the message would be delivered all the same.
+		DropResends: !slices.ContainsFunc(records, func(r client.Record) bool { return !isRecallable(&r, now) }),
+	}
+	outcomes, err := p.producers.Publish(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic}, records, opts)
 	if err != nil {
 		return nil, err
-	}
-	if err := s.Value.refresh(ctx, who.clientID, records...); err != nil {
-		s.Release(err)
-		return nil, err
-	}
-	var outcomes []gateway.Outcome
-	if slices.ContainsFunc(records, func(r client.Record) bool { return !isRecallable(&r, now) }) {
-		outcomes = who.conn.memory.Publish(ctx, s.Value.producer, who.User(), records, time.Time{})
-	} else {
-		// A recall cancels one position, so a second copy of the message would be delivered all the same.
-		outcomes = who.conn.memory.PublishUnlessResent(ctx, s.Client, s.Value.producer, who.User(), records)
 	}
 	stored := false
 	for i, o := range outcomes {
@@ -196,10 +183,8 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 			entries[i].RecallHandle = recallHandleOf(topic, &records[i], o.Result, now)
 		}
 	}
-	failure = gateway.Failure(outcomes)
-	s.Release(failure)
 	if !stored {
-		return nil, failure
+		return nil, gateway.Failure(outcomes)
 	}
 	return entries, nil
 }
@@ -212,9 +197,4 @@ func entryOf(id string, result client.Result, err error) *pb.SendResultEntry {
 		id = positionID(result.Partition, result.Sequence)
 	}
 	return &pb.SendResultEntry{Status: statusOK, MessageId: id, Offset: int64(result.Sequence) - 1}
-}
-
-func openProducer(ctx context.Context, s *gateway.Session[*producer]) (*producer, error) {
-	p, err := s.Client.NewProducer(ctx, s.Key.Topic, producerOptions)
-	return &producer{producer: p}, err
 }

@@ -147,7 +147,7 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	routes := &routes{lookups}
 	checks := newChecks(s.gateway)
 	transactions := &transactions{gateway.NewPool[*txProducer](s.gateway), checks}
-	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters, o.Now}
+	publisher := &publisher{gateway.NewPublisher(s.gateway), transactions, &s.counters, o.Now}
 	recaller := &recaller{lookups, o.Now}
 	receiver := newReceiver(stopping, s.gateway, lookups, &s.counters)
 	receiver.sendWaits = o.SendWaits

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
@@ -19,7 +20,10 @@ func transactionNeed(topic string) access.Need {
 	return access.Need{Action: access.Transact, Topic: topic, Group: producerGroup(topic)}
 }
 
-type txProducer = pooled[*client.TxProducer]
+type txProducer struct {
+	*client.TxProducer
+	count *gateway.CountCheck
+}
 
 // transactions prepares and ends transactional messages. A transaction id is a client.TxHandle, so any node can end it.
 type transactions struct {
@@ -30,11 +34,13 @@ type transactions struct {
 func (t *transactions) producer(ctx context.Context, who *caller, topic string,
 ) (*gateway.Session[*txProducer], error) {
 	return t.producers.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic},
-		func(ctx context.Context, s *gateway.Session[*txProducer]) (*txProducer, error) {
+		func(ctx context.Context, s *gateway.Session[*txProducer]) (_ *txProducer, err error) {
 			// A check may go to a producer without a checker, so only the timeout gives up on a transaction.
 			opts := client.TxProducerOptions{MaxChecks: math.MaxUint16}
-			p, err := s.Client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
-			return &txProducer{producer: p}, err
+			p := new(txProducer)
+			p.count = gateway.NewCountCheck(func(ctx context.Context) error { return p.Refresh(ctx) })
+			p.TxProducer, err = s.Client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
+			return p, err
 		})
 }
 
@@ -47,8 +53,11 @@ func (t *transactions) prepare(ctx context.Context, who *caller, topic string,
 	}
 	t.checks.addTopicOfClient(who, topic) // its Settings need not list the topic
 	var handle client.TxHandle
-	if err = s.Value.refresh(ctx, who.clientID, r); err == nil {
-		handle, err = s.Value.producer.Prepare(ctx, r)
+	if len(r.Key) > 0 {
+		err = s.Value.count.Run(ctx, who.clientID, time.Now())
+	}
+	if err == nil {
+		handle, err = s.Value.Prepare(ctx, r)
 		err = explainPrepare(err)
 	}
 	s.Release(err)
@@ -84,9 +93,9 @@ func (t *transactions) end(ctx context.Context, c *call,
 	}
 	switch in.Resolution {
 	case pb.TransactionResolution_COMMIT:
-		_, err = s.Value.producer.Commit(ctx, handle)
+		_, err = s.Value.Commit(ctx, handle)
 	case pb.TransactionResolution_ROLLBACK:
-		err = s.Value.producer.Rollback(ctx, handle)
+		err = s.Value.Rollback(ctx, handle)
 	default: // the checker does not know yet, and is asked again
 	}
 	s.Release(err)
