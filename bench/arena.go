@@ -66,6 +66,7 @@ func (a *arena) run(ctx context.Context) ([]results.Sample, error) {
 		}
 	}
 	a.stopHostsExcept(nil)
+	a.errs = append(a.errs, a.runCells(ctx))
 	return a.samples, errors.Join(append(a.errs, ctx.Err())...)
 }
 

@@ -73,7 +73,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	check(c.Mortard != "", "no mortard binary given")
-	among("row", c.Rows, rows.Names())
+	among("row", c.Rows, RowNames())
 	among("system", c.Systems, systems.Names())
 	among("peer", c.Peers, systems.Peers())
 	check(c.Rounds >= 0, "rounds is %d: use 1 or more", c.Rounds)
@@ -82,7 +82,8 @@ func (c *Config) Validate() error {
 	check(c.WarmupLimit >= 0, "warmup-limit is %v: use 0 or more", c.WarmupLimit)
 	check(c.BacklogBytes >= 4096, "backlog-bytes is %d: use 4096 or more", c.BacklogBytes)
 	check(c.HeapMiB == 0 || c.HeapMiB >= 256, "jvm-heap-mib is %d: use 256 or more, or 0 for the default", c.HeapMiB)
-	check(len(errs) > 0 || len(c.steps()) > 0, "none of the selected rows has one of the selected systems")
+	check(len(errs) > 0 || len(c.steps())+len(c.cells()) > 0,
+		"none of the selected rows has one of the selected systems")
 	return errors.Join(errs...)
 }
 

@@ -8,6 +8,7 @@
 // Its parts, from the top down:
 //
 //	report    tables, charts and the sections of the manual
+//	features  the cells of the table of features, which take turns with their floors
 //	rows      the loads, and the trials that measure one turn of each
 //	systems   the brokers and clients that take turns
 //	host      a running broker, with its disks and links

@@ -28,6 +28,7 @@ const pollInterval = 100 * time.Millisecond
 func ServeAsChild() {
 	child.Main(map[string]func(string) error{
 		host.FloorRole:         host.ServeFloor,
+		host.EmptyRole:         host.ServeEmpty,
 		machine.PauseProbeRole: machine.RunPauseProbe,
 		machine.WriterRole:     machine.RunWriter,
 		rows.BulkRole:          rows.RunBulkClient,

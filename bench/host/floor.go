@@ -23,7 +23,12 @@ func (h *Host) startFloor(ctx context.Context, fileBytes int64) error {
 	if err := prepareZeroed(path, fileBytes); err != nil {
 		return err
 	}
-	cmd, err := child.Command(ctx, FloorRole, path)
+	return h.startChild(ctx, FloorRole, path)
+}
+
+// startChild starts a server that calls listenAsChild, and reads its address.
+func (h *Host) startChild(ctx context.Context, role, arg string) error {
+	cmd, err := child.Command(ctx, role, arg)
 	if err != nil {
 		return err
 	}
@@ -42,13 +47,21 @@ func (h *Host) startFloor(ctx context.Context, fileBytes int64) error {
 	return nil
 }
 
+// listenAsChild listens on a free port, and prints its address for the parent.
+func listenAsChild() (net.Listener, error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err == nil {
+		fmt.Println(listener.Addr())
+	}
+	return listener, err
+}
+
 // ServeFloor prints its address, and serves until the process is killed. path is a prepared file.
 func ServeFloor(path string) error {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := listenAsChild()
 	if err != nil {
 		return err
 	}
-	fmt.Println(listener.Addr())
 	return floor.Serve(listener, path)
 }
 

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +19,12 @@ const modelFlush = "500us"
 // smallJournals are for the rows in which many journals exist at once, possibly on tmpfs.
 var smallJournals = map[string]any{"journal_file_bytes": 16 << 20, "journal_max_files": 8}
 
+// reservedAddr stands for the address that a node has reserved for a listener.
+const reservedAddr = "reserved"
+
+// AllPorts are the settings that open the listeners which a host otherwise lacks.
+var AllPorts = map[string]any{"listen_ws": reservedAddr, "listen_rocketmq": reservedAddr}
+
 // NodeSpec describes a standalone mortard or a cluster.
 type NodeSpec struct {
 	Program Program
@@ -29,6 +36,8 @@ type NodeSpec struct {
 	SmallJournals bool
 	// kafka and WebSocket open those listeners.
 	kafka, WebSocket bool
+	// adminTLS is for the clients of an admin port that requires TLS.
+	adminTLS *tls.Config
 	// peerProxy, if set, returns the address through which one node reaches another.
 	peerProxy func(from, to int, addr string) (string, error)
 }
@@ -43,6 +52,10 @@ func (h *Host) startMortard(ctx context.Context, o *Options) (err error) {
 			return err
 		}
 		spec.Settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
+		maps.Copy(spec.Settings, key.Broker.Settings)
+		if required, _ := spec.Settings["admin_tls"].(bool); required {
+			spec.adminTLS = h.TLS
+		}
 	}
 	if key.PeerRoundTrip > 0 {
 		spec.peerProxy = func(_, _ int, addr string) (string, error) {
@@ -75,7 +88,7 @@ func StartNodes(ctx context.Context, o *Options, spec NodeSpec) (harness.Nodes, 
 	for i := range nodes {
 		nodes[i] = &harness.Node{ID: i, Name: fmt.Sprint("node ", i), Options: harness.Options{
 			Binary: o.binary(spec.Program), DataDir: nodeDataDir(spec.Dir, i), Config: spec.config(o),
-			LogPath: filepath.Join(o.Out, "mortard.log"), Kafka: spec.kafka}}
+			LogPath: filepath.Join(o.Out, "mortard.log"), Kafka: spec.kafka, Admin: harness.AdminAccess{TLS: spec.adminTLS}}}
 		if spec.Program == ModelProgram {
 			nodes[i].Env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
 		}
@@ -83,9 +96,12 @@ func StartNodes(ctx context.Context, o *Options, spec NodeSpec) (harness.Nodes, 
 	if err := harness.DrawAddrs(nodes...); err != nil {
 		return nil, err
 	}
-	if spec.WebSocket {
-		for _, n := range nodes {
+	for _, n := range nodes {
+		if spec.WebSocket || n.Config["listen_ws"] == reservedAddr {
 			n.Config["listen_ws"] = n.WebSocketAddr
+		}
+		if n.Config["listen_rocketmq"] == reservedAddr {
+			n.Config["listen_rocketmq"] = n.RocketMQAddr
 		}
 	}
 	if spec.Count > 1 {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/bench/features"
 	"github.com/mortarmq/mortarmq/bench/load"
 	"github.com/mortarmq/mortarmq/bench/results"
 	"github.com/mortarmq/mortarmq/bench/rows"
@@ -37,6 +38,7 @@ func splitRows(list []*results.Group, names []string) (selected, others []*resul
 
 // reportOf has the tables and charts for which a run has results.
 func reportOf(list []*results.Group) *benchreport.Report {
+	cells, list := splitRows(list, features.Names())
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
 	tail, others := splitRows(list, rows.InSet(rows.TailSet))
@@ -45,7 +47,7 @@ func reportOf(list []*results.Group) *benchreport.Report {
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
 		otherTable(list), faultTable(faultLines(faults)), failoverTable(apps), idleClientsTable(apps), traceTable(list),
-		steadyTable(steadyResults), backgroundTable(steadyResults),
+		steadyTable(steadyResults), backgroundTable(steadyResults), featureTable(cells),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))

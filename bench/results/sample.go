@@ -14,6 +14,8 @@ type Sample struct {
 	Durable bool
 	Size    int // bytes
 	Round   int
+	// Failure says why a side of a cell was not measured. Such a sample has no figures.
+	Failure string `json:",omitempty"`
 	// Rate is the fixed rate in messages per second, if the row has one.
 	Rate          float64 `json:",omitempty"`
 	WarmupSeconds float64 `json:",omitempty"`

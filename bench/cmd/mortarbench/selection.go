@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/features"
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/bench/systems"
 	"github.com/mortarmq/mortarmq/internal/spelling"
@@ -41,13 +42,16 @@ func (s *selection) apply(cfg *bench.Config) (err error) {
 }
 
 // rowSets returns the names that stand for several rows.
-func rowSets() []string { return append([]string{"all"}, rows.SetNames()...) }
+func rowSets() []string { return append([]string{"all", features.Set}, rows.SetNames()...) }
 
 // chooseRows splits a list of rows, and expands the names that stand for several.
 func chooseRows(text string) (names []string) {
 	for name := range strings.SplitSeq(text, ",") {
-		if name == "all" {
+		switch name {
+		case "all": // a * matches no slash, and so no cell
 			name = "*"
+		case features.Set:
+			name = "*/*/*"
 		}
 		if set := rows.InSet(name); len(set) > 0 {
 			names = append(names, set...)
@@ -60,7 +64,7 @@ func chooseRows(text string) (names []string) {
 
 // checkRows returns an error for the first name that is not a row, with the name that is closest to it.
 func checkRows(names []string) error {
-	known, sets := rows.Names(), rowSets()
+	known, sets := bench.RowNames(), rowSets()
 	for _, name := range names {
 		if slices.Contains(known, name) {
 			continue
@@ -76,7 +80,7 @@ func checkRows(names []string) error {
 
 // matchRows returns the rows that match a pattern. If there are none, it returns the pattern, for validation to report.
 func matchRows(pattern string) []string {
-	names := slices.DeleteFunc(rows.Names(), func(name string) bool {
+	names := slices.DeleteFunc(bench.RowNames(), func(name string) bool {
 		matched, err := path.Match(pattern, name)
 		return err != nil || !matched
 	})

@@ -110,6 +110,7 @@ const public = `
 	engine/shard/split engine/shard/trim
 
 	bench bench/load bench/machine bench/profiles bench/report bench/results bench/rows bench/systems
+	bench/features
 	bench/host bench/host/delayline bench/host/floor bench/host/jvmpeer bench/host/stalldisk
 
 	tests/broker/groups tests/cluster tests/faults/crash tests/faults/history tests/faults/history/check tests/faults/sim
