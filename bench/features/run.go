@@ -92,6 +92,9 @@ func (r *Runner) runCell(ctx context.Context, c Cell) error {
 	for round := range 1 + cmp.Or(r.Rounds, c.Rounds, defaultRounds) {
 		for _, s := range rows.TurnOrder(sides, max(1, round)) {
 			sample, err := r.turn(ctx, s, &Turn{Length: length})
+			if measured := float64(sample.Messages) / sample.MsgsPerSec; err == nil && round == 0 && measured < length.Seconds()/4 {
+				sample, err = r.turn(ctx, s, &Turn{Length: length}) // so short a warm-up underestimates the rate
+			}
 			if err == nil && c.Figure.Value(&sample) <= 0 {
 				err = fmt.Errorf("the turn has no figure in %s", c.Figure.Name)
 			}

@@ -43,7 +43,8 @@ var (
 const (
 	userName  = "bench"
 	userToken = "the-token-of-the-benchmark"
-	usersFile = `{"users": [{"name": %q, "token_digests": ["%x"], "admin": true}]}`
+	usersFile = `{"users": [{"name": %q, "token_digests": ["%x"], "admin": ["*"],
+		"publish": ["*"], "consume": ["*"], "groups": ["*"], "monitor": true}]}`
 )
 
 // serverKey identifies a running server.

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 // franz-go's settings for throughput. The runs that measure latency do not linger.
@@ -40,6 +41,8 @@ type FranzOptions struct {
 	Dial DialFunc
 	// TLS excludes Dial.
 	TLS *tls.Config
+	// Token, if set, logs User in with SASL PLAIN.
+	User, Token string
 }
 
 // NewFranz returns a Client that uses franz-go. Producers are idempotent, wait for all in-sync replicas and do not
@@ -54,6 +57,9 @@ func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 	}
 	if f.TLS != nil {
 		opts = append(opts, kgo.DialTLSConfig(f.TLS))
+	}
+	if f.Token != "" {
+		opts = append(opts, kgo.SASL(plain.Auth{User: f.User, Pass: f.Token}.AsMechanism()))
 	}
 	return kgo.NewClient(append(opts, kgo.SeedBrokers(strings.Split(f.Addr, ",")...), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(franzRetry), kgo.RetryBackoffFn(func(int) time.Duration { return franzRetry }))...)
@@ -202,6 +208,9 @@ func (f franz) producer(_ context.Context, job Job, n int, o *outcomes) (produce
 		return nil, err
 	}
 	p := &franzProducer{c: c, records: sync.Pool{New: func() any { return new(kgo.Record) }}}
+	if job.Delay > 0 {
+		p.headers = []kgo.RecordHeader{{Key: "mortarmq-delay-ms", Value: fmt.Append(nil, job.Delay.Milliseconds())}}
+	}
 	p.done = func(r *kgo.Record, err error) {
 		p.records.Put(r)
 		o.add(1, err)
@@ -211,6 +220,7 @@ func (f franz) producer(_ context.Context, job Job, n int, o *outcomes) (produce
 
 type franzProducer struct {
 	c       *kgo.Client
+	headers []kgo.RecordHeader
 	records sync.Pool
 	done    func(*kgo.Record, error)
 }
@@ -219,7 +229,7 @@ func (p *franzProducer) send(ctx context.Context, chunk []message, responded fun
 	now, done := time.Now(), then(p.done, responded)
 	for _, m := range chunk {
 		r := p.records.Get().(*kgo.Record)
-		*r = kgo.Record{Key: m.key, Value: m.value, Timestamp: now}
+		*r = kgo.Record{Key: m.key, Value: m.value, Headers: p.headers, Timestamp: now}
 		p.c.Produce(ctx, r, done)
 		done = p.done
 	}
@@ -227,7 +237,7 @@ func (p *franzProducer) send(ctx context.Context, chunk []message, responded fun
 }
 
 func (p *franzProducer) sendOne(ctx context.Context, m message) error {
-	return p.c.ProduceSync(ctx, kgo.KeySliceRecord(m.key, m.value)).FirstErr()
+	return p.c.ProduceSync(ctx, &kgo.Record{Key: m.key, Value: m.value, Headers: p.headers}).FirstErr()
 }
 
 func (p *franzProducer) flush(ctx context.Context) error { return p.c.Flush(ctx) }

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -16,14 +17,17 @@ const (
 	drainCreditBytes = 16 << 20
 )
 
+var errPlanned = errors.New("the first attempt fails")
+
 // GoOptions configure MortarMQ's Go client.
 type GoOptions struct {
 	Addr string
 	// Batches selects SendBatchFunc and RunBatch instead of SendFunc and Run.
 	Batches bool
 	// Dial, if set, opens every connection.
-	Dial DialFunc
-	TLS  *tls.Config
+	Dial  DialFunc
+	TLS   *tls.Config
+	Token string
 }
 
 // NewGo returns a Client that uses MortarMQ's Go client. Options that a job does not set have their defaults.
@@ -31,8 +35,14 @@ func NewGo(o GoOptions) Library { return Library{goClient(o)} }
 
 type goClient GoOptions
 
-func (g goClient) dial(ctx context.Context) (*client.Client, error) {
+func (g goClient) dial(ctx context.Context) (*client.Client, error) { return GoOptions(g).Connect(ctx) }
+
+// Connect returns a Go client with the options.
+func (g GoOptions) Connect(ctx context.Context) (*client.Client, error) {
 	var opts []client.Option
+	if g.Token != "" {
+		opts = append(opts, client.WithToken(g.Token))
+	}
 	if g.Dial != nil {
 		opts = append(opts, client.WithDialer(g.Dial))
 	}
@@ -75,6 +85,9 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	if err != nil {
 		return nil, err
 	}
+	if job.Once || job.Transactional {
+		return goCaller(ctx, c, job, o)
+	}
 	var opts client.ProducerOptions
 	if job.Window > 0 {
 		opts.MaxInFlight = job.Window / job.Topic.Partitions
@@ -93,7 +106,7 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	each := &goProducer{c: c, p: p,
+	each := &goProducer{c: c, p: p, delay: job.Delay,
 		done: func(_ client.Result, err error) { o.add(1, err) }}
 	if g.Batches {
 		return &batchProducer{goProducer: each, done: func(r client.BatchResult, err error) { o.add(r.Len(), err) }}, nil
@@ -101,16 +114,40 @@ func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (pr
 	return each, nil
 }
 
+// goCaller returns a producer that publishes each message once, or in a transaction. It takes over the client.
+func goCaller(ctx context.Context, c *client.Client, job Job, o *outcomes) (producer, error) {
+	disconnect := func() { _ = c.Close() }
+	if job.Once {
+		return newCaller(o, disconnect, func(ctx context.Context, batch []message) error {
+			record := client.Record{Value: batch[0].value, Properties: client.Properties{ID: rand.Text()}}
+			_, err := c.PublishOnce(ctx, job.Topic.Name, record, client.OnceOptions{Window: onceWindow})
+			return err
+		}), nil
+	}
+	p, err := c.NewTxProducer(ctx, job.Topic.Name, job.Group, client.TxProducerOptions{})
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return newCaller(o, disconnect, func(ctx context.Context, batch []message) error {
+		handle, err := p.Prepare(ctx, client.Record{Value: batch[0].value})
+		if err == nil {
+			_, err = p.Commit(ctx, handle)
+		}
+		return err
+	}), nil
+}
+
 type goProducer struct {
-	c    *client.Client
-	p    *client.Producer
-	done func(client.Result, error)
+	delay time.Duration
+	c     *client.Client
+	p     *client.Producer
+	done  func(client.Result, error)
 }
 
 func (g *goProducer) send(ctx context.Context, chunk []message, responded func()) error {
 	done := then(g.done, responded)
 	for _, m := range chunk {
-		if err := g.p.SendFunc(ctx, client.Record{Key: m.key, Value: m.value}, done); err != nil {
+		if err := g.p.SendFunc(ctx, client.Record{Key: m.key, Value: m.value, Delay: g.delay}, done); err != nil {
 			return err
 		}
 		done = g.done
@@ -119,7 +156,7 @@ func (g *goProducer) send(ctx context.Context, chunk []message, responded func()
 }
 
 func (g *goProducer) sendOne(ctx context.Context, m message) error {
-	_, err := g.p.Send(ctx, client.Record{Key: m.key, Value: m.value})
+	_, err := g.p.Send(ctx, client.Record{Key: m.key, Value: m.value, Delay: g.delay})
 	return err
 }
 
@@ -139,7 +176,7 @@ func (b *batchProducer) send(ctx context.Context, chunk []message, responded fun
 		b.records = make([]client.Record, len(chunk))
 	}
 	for i, m := range chunk {
-		b.records[i].Key, b.records[i].Value = m.key, m.value
+		b.records[i].Key, b.records[i].Value, b.records[i].Delay = m.key, m.value, b.delay
 	}
 	return b.p.SendBatchFunc(ctx, b.records[:len(chunk)], then(b.done, responded))
 }
@@ -155,7 +192,7 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 		if _, err := c.DeclareGroup(ctx, job.Topic.Name, job.Group, client.GroupOptions{Shared: true}); err != nil {
 			return err
 		}
-		opts.Concurrency = WorkerHandlers
+		opts.Concurrency = job.handlers()
 	} else if job.Kind == Drain || job.Rate > 10_000 {
 		opts.CreditCount, opts.CreditBytes, opts.CumulativeAcks = drainCreditCount, drainCreditBytes, !g.Batches
 	}
@@ -176,6 +213,9 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 		})
 	} else {
 		err = k.Run(ctx, func(_ context.Context, m *client.Message) error {
+			if job.fails(int(m.Attempt)) {
+				return errPlanned
+			}
 			s.value(m.Value)
 			return nil
 		})

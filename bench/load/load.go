@@ -3,6 +3,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -69,6 +70,16 @@ type Job struct {
 	// Workers, if set, makes each group a work queue with so many workers. Each has a connection of its own and
 	// WorkerHandlers handlers. Only the Go client and NATS have them.
 	Workers int
+	// Handlers, if set, replaces WorkerHandlers.
+	Handlers int
+	// Retry makes each job of a work queue fail at its first attempt. The queue must exist, and retry after RetryDelay.
+	Retry bool
+	// Text makes the values letters instead of random bytes. It excludes Deliver.
+	Text bool
+	// Delay is that of each message. Once gives each an id, by which the broker deduplicates. Transactional prepares
+	// each and then commits it. The last two need a Single job, and an interface that has them.
+	Delay               time.Duration
+	Once, Transactional bool
 	// Failover prepares a Deliver job with one producer, one group and no keys for a change of leader: only the first
 	// delivery of each message counts.
 	Failover bool
@@ -76,6 +87,19 @@ type Job struct {
 	// without connection setup and lead-in.
 	Meter func(timed func() error) error
 }
+
+const (
+	// RetryDelay is the shortest that a queue can have.
+	RetryDelay = 10 * time.Millisecond
+	// onceWindow is how long the broker keeps the id of a message with Job.Once.
+	onceWindow = time.Minute
+)
+
+// handlers returns the number of jobs that each worker runs at once.
+func (j Job) handlers() int { return cmp.Or(j.Handlers, WorkerHandlers) }
+
+// fails reports whether a handler is to fail in an attempt, which counts from 1.
+func (j Job) fails(attempt int) bool { return j.Retry && attempt == 1 }
 
 // Timed runs the job's timed part.
 func (j Job) Timed(part func() error) error {

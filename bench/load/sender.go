@@ -36,6 +36,11 @@ func newSource(job Job) *source {
 	}
 	data := make([]byte, max(job.Size, 2*chunkBytes))
 	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
+	if job.Text {
+		for i, b := range data {
+			data[i] = 'a' + b%('z'-'a'+1)
+		}
+	}
 	for i := range s.messages {
 		s.messages[i].value = data[i%(len(data)/job.Size)*job.Size:][:job.Size]
 		if job.Keyed {

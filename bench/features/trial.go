@@ -1,0 +1,156 @@
+package features
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/load"
+	"github.com/mortarmq/mortarmq/bench/rows"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testkit/await"
+)
+
+const (
+	// A backlog has up to mostStored messages, and a third of Settings.BacklogBytes.
+	leastStored, mostStored = 200, 500_000
+	// checkLimit is how long the broker's statistics may lag.
+	checkLimit = 5 * time.Second
+)
+
+// api is an interface of the broker, with its client.
+type api struct {
+	name string
+	open func(*Turn) load.Library
+}
+
+// The interfaces.
+var (
+	viaGo        = api{"go", func(t *Turn) load.Library { return t.goClient(false) }}
+	viaGoBatches = api{"go-batches", func(t *Turn) load.Library { return t.goClient(true) }}
+	viaFranz     = api{"franz", func(t *Turn) load.Library { return load.NewFranz(t.franzOptions()) }}
+	viaShare     = api{"share", func(t *Turn) load.Library { return load.NewShare(t.franzOptions()) }}
+	viaHTTP      = httpAPI("http", load.HTTPOptions{})
+	viaRawHTTP   = httpAPI("http-raw", load.HTTPOptions{Raw: true})
+	viaAckHTTP   = httpAPI("http-ack", load.HTTPOptions{AckWithReceive: true})
+	viaRocketMQ  = api{"rocketmq", func(t *Turn) load.Library {
+		return load.NewRocketMQ(t.endpoint(t.Node.RocketMQAddr), t.goClient(false))
+	}}
+	viaFloor = api{"minimal server", func(t *Turn) load.Library { return load.NewFloor(t.Host.Addr) }}
+)
+
+func httpAPI(name string, options load.HTTPOptions) api {
+	return api{name, func(t *Turn) load.Library {
+		o := options
+		o.Endpoint, o.Topics = t.endpoint(t.Node.AdminAddr), t.goClient(false)
+		return load.NewHTTP(o)
+	}}
+}
+
+func (t *Turn) endpoint(addr string) load.Endpoint {
+	return load.Endpoint{Addr: addr, TLS: t.Host.TLS, Token: t.Token}
+}
+
+func (t *Turn) goOptions(batches bool) load.GoOptions {
+	return load.GoOptions{Addr: t.Host.Addr, Batches: batches, TLS: t.Host.TLS, Token: t.Token}
+}
+
+func (t *Turn) goClient(batches bool) load.Library { return load.NewGo(t.goOptions(batches)) }
+
+func (t *Turn) franzOptions() load.FranzOptions {
+	return load.FranzOptions{Addr: t.Node.KafkaAddr, Replicas: -1, TLS: t.Host.TLS, User: userName, Token: t.Token}
+}
+
+// work returns the work that runs a job on a new topic. The turn gives the job its names and its length.
+func (a api) work(job load.Job) Work {
+	return Work{Via: a.name, Run: func(ctx context.Context, t *Turn) error {
+		job := job
+		job.Topic, job.Group = load.Topic{Name: t.Name, Partitions: rows.FewPartitions}, t.Name
+		job.LeadIn, job.Duration = t.Length/8, t.Length
+		job.Text = job.Kind != load.Deliver // whose values carry a time
+		if !t.Host.IsMortard() {
+			return t.measureJob(ctx, a, job)
+		}
+		topics := t.goClient(false)
+		if err := topics.Create(ctx, job.Topic); err != nil {
+			return err
+		}
+		return errors.Join(t.checkedJob(ctx, a, job), topics.Delete(ctx, job.Topic))
+	}}
+}
+
+func (t *Turn) measureJob(ctx context.Context, a api, job load.Job) error {
+	library := a.open(t)
+	if job.Producers > 1 {
+		library = library.Shared()
+	}
+	return t.Measure(job.Size, func() (load.Result, error) { return library.Run(ctx, job, new(atomic.Uint64)) })
+}
+
+// checkedJob measures a job, and asks the broker whether it was done. The loads count the deliveries themselves.
+func (t *Turn) checkedJob(ctx context.Context, a api, job load.Job) error {
+	c, err := t.goOptions(false).Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if job.Kind == load.Drain {
+		most := min(mostStored, uint64(t.Settings.BacklogBytes)/3/uint64(job.Size))
+		job.Count = max(1, t.Count(min(leastStored, most), most))
+		if err := t.fill(ctx, job); err != nil {
+			return err
+		}
+	}
+	if job.Retry {
+		settings := fmt.Appendf(nil, `{"shared":true,"retry":[%d]}`, load.RetryDelay.Milliseconds())
+		if _, err := c.DeclareGroup(ctx, t.Name, job.Group, client.GroupOptions{Settings: settings}); err != nil {
+			return err
+		}
+	}
+	if err := t.measureJob(ctx, a, job); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	return await.Poll(ctx, "the broker shows the work as done", func() error {
+		if job.Kind == load.Drain || job.Kind == load.Deliver {
+			return checkFinished(ctx, admin.New(c), t.Name)
+		}
+		return checkStored(ctx, admin.New(c), t.Name, t.sample.Messages)
+	})
+}
+
+// fill stores Job.Count messages of text in the job's topic, with its size and its delay.
+func (t *Turn) fill(ctx context.Context, job load.Job) error {
+	stored := load.Job{Kind: load.Publish, Topic: job.Topic, Size: job.Size, Count: job.Count, Delay: job.Delay, Text: true}
+	_, err := t.goClient(true).Run(ctx, stored, new(atomic.Uint64))
+	return err
+}
+
+func checkStored(ctx context.Context, a *admin.Client, topic string, acknowledged uint64) error {
+	topics, err := a.Topics(ctx)
+	if err != nil {
+		return err
+	}
+	var stored uint64
+	if i := slices.IndexFunc(topics, func(t admin.Topic) bool { return t.Name == topic }); i >= 0 {
+		stored = topics[i].Messages
+	}
+	if stored != acknowledged {
+		return fmt.Errorf("%d messages were acknowledged, but %d are stored", acknowledged, stored)
+	}
+	return nil
+}
+
+// checkFinished fails unless the topic's one group has finished every message.
+func checkFinished(ctx context.Context, a *admin.Client, topic string) error {
+	groups, err := a.Groups(ctx, topic)
+	if err == nil && (len(groups) != 1 || groups[0].Lag+groups[0].InFlight+groups[0].Waiting+groups[0].Delayed > 0) {
+		return fmt.Errorf("the messages are not finished by one group: %+v", groups)
+	}
+	return err
+}
