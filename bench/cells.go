@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -26,6 +27,9 @@ func (a *arena) runCells(ctx context.Context) error {
 		if cfg.Checkpoint != nil {
 			cfg.Checkpoint(a.samples)
 		}
+	}
+	if cfg.shortened {
+		r.Rounds = cmp.Or(r.Rounds, 1)
 	}
 	if cfg.Profile {
 		r.Profiles = &a.profiles

@@ -7,7 +7,10 @@ package features
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/bench/results"
 	"github.com/mortarmq/mortarmq/bench/rows"
@@ -55,6 +58,17 @@ func All() []Cell {
 	return slices.Concat(
 		messagingCells(),
 	)
+}
+
+// WriteInventory prints each cell with its floor.
+func WriteInventory(w io.Writer) error {
+	var b strings.Builder
+	b.WriteString("\nROWS=" + Set + " selects these cells. In their names, a * matches one part, as in '*/http/*'.\n")
+	for _, c := range All() {
+		fmt.Fprintf(&b, "  %-36s beside %s\n", c.Name(), c.Floor.Via)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
 }
 
 // Names returns the names of all cells.

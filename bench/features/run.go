@@ -29,7 +29,7 @@ const (
 
 const (
 	defaultRounds = 4
-	defaultTurn   = 250 * time.Millisecond
+	defaultTurn   = 200 * time.Millisecond
 	profiledTurn  = 4 * time.Second
 	// turnLimit is the time beyond its length after which a turn fails.
 	turnLimit = time.Minute
@@ -91,10 +91,11 @@ func (r *Runner) runCell(ctx context.Context, c Cell) error {
 	sides, length := r.sidesOf(c), cmp.Or(r.Length, defaultTurn)
 	for round := range 1 + cmp.Or(r.Rounds, c.Rounds, defaultRounds) {
 		for _, s := range rows.TurnOrder(sides, max(1, round)) {
-			sample, err := r.turn(ctx, s, &Turn{Length: length})
-			if measured := float64(sample.Messages) / sample.MsgsPerSec; err == nil && round == 0 && measured < length.Seconds()/4 {
-				sample, err = r.turn(ctx, s, &Turn{Length: length}) // so short a warm-up underestimates the rate
+			measure := r.turn
+			if round == 0 {
+				measure = r.warmUp
 			}
+			sample, err := measure(ctx, s, &Turn{Length: length})
 			if err == nil && c.Figure.Value(&sample) <= 0 {
 				err = fmt.Errorf("the turn has no figure in %s", c.Figure.Name)
 			}
@@ -121,6 +122,16 @@ func (r *Runner) runCell(ctx context.Context, c Cell) error {
 	}
 	_, err := r.turn(ctx, sides[0], &Turn{Length: profiles.LoadTime(profiledTurn), profiles: r.Profiles})
 	return err
+}
+
+// warmUp runs a turn of half the length. It repeats one that ended much earlier, which underestimates the rate.
+func (r *Runner) warmUp(ctx context.Context, s *side, t *Turn) (results.Sample, error) {
+	t.Length /= 2
+	sample, err := r.turn(ctx, s, t)
+	if err == nil && float64(sample.Messages) < sample.MsgsPerSec*t.Length.Seconds()/4 {
+		return r.turn(ctx, s, t)
+	}
+	return sample, err
 }
 
 // turn runs a side once. It first starts and prepares the side's server, unless that runs.

@@ -17,7 +17,7 @@ import (
 
 const (
 	// A backlog has up to mostStored messages, and a third of Settings.BacklogBytes.
-	leastStored, mostStored = 200, 500_000
+	leastStored, mostStored = 200, 1_000_000
 	// checkLimit is how long the broker's statistics may lag.
 	checkLimit = 5 * time.Second
 )
@@ -71,6 +71,9 @@ func (a api) work(job load.Job) Work {
 		job := job
 		job.Topic, job.Group = load.Topic{Name: t.Name, Partitions: rows.FewPartitions}, t.Name
 		job.LeadIn, job.Duration = t.Length/8, t.Length
+		if job.Kind == load.Publish && job.Size >= largeSize { // its lead-in would begin with thousands of messages
+			job.LeadIn = 0
+		}
 		job.Text = job.Kind != load.Deliver // whose values carry a time
 		if !t.Host.IsMortard() {
 			return t.measureJob(ctx, a, job)
@@ -117,10 +120,14 @@ func (t *Turn) checkedJob(ctx context.Context, a api, job load.Job) error {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	return await.Poll(ctx, "the broker shows the work as done", func() error {
-		if job.Kind == load.Drain || job.Kind == load.Deliver {
+		switch {
+		case job.Kind != load.Drain && job.Kind != load.Deliver:
+			return checkStored(ctx, admin.New(c), t.Name, t.sample.Messages)
+		case a.name == viaFranz.name: // a Kafka group is not listed, and its load waits for the last commit
+			return nil
+		default:
 			return checkFinished(ctx, admin.New(c), t.Name)
 		}
-		return checkStored(ctx, admin.New(c), t.Name, t.sample.Messages)
 	})
 }
 

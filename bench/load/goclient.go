@@ -189,7 +189,8 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 	defer c.Close()
 	var opts client.ConsumerOptions
 	if job.Workers > 0 {
-		if _, err := c.DeclareGroup(ctx, job.Topic.Name, job.Group, client.GroupOptions{Shared: true}); err != nil {
+		queue := client.GroupOptions{Shared: !job.Retry} // no settings accept the queue that exists
+		if _, err := c.DeclareGroup(ctx, job.Topic.Name, job.Group, queue); err != nil {
 			return err
 		}
 		opts.Concurrency = job.handlers()

@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -12,6 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
+const gapNote = "The gap says how many times as fast the floor is, with the 95% confidence interval of that ratio."
+
 // featureLine is a line of the table of features. One that has no gap sorts as the widest.
 type featureLine struct {
 	gap   float64
@@ -20,9 +23,7 @@ type featureLine struct {
 
 // featureTable has the measured cells, the widest gap first.
 func featureTable(list []*results.Group) benchreport.Table {
-	const note = "The gap says how many times as fast the floor is, with the 95% confidence interval of that ratio.\n" +
-		"CPU is the server's time for each item."
-	t := benchreport.Table{Title: "Features", Note: note,
+	t := benchreport.Table{Title: "Features", Note: gapNote + "\nCPU is the server's time for each item.",
 		Columns: []string{"feature/interface/variation", "gap", "result", "floor", "unit", "CPU µs", "the floor is"}}
 	hasBase := slices.ContainsFunc(list, func(g *results.Group) bool { return g.System == features.BaseSide })
 	if hasBase {
@@ -56,6 +57,31 @@ func featureTable(list []*results.Group) benchreport.Table {
 		t.Rows = append(t.Rows, line.cells)
 	}
 	return t
+}
+
+// headlineCells are those that the manual shows.
+var headlineCells = []string{
+	"publish/http/64-callers", "publish/http/1-caller", "publish/http-raw/256k", "publish/http/256k",
+	"publish/rocketmq/64-callers", "jobs/http-ack/64-workers", "jobs/share/64-workers", "jobs/go/1-worker",
+	"latency/share/100b", "latency/http/100b", "latency/rocketmq/100b", "backlog/share/256k",
+}
+
+// featureSections returns the table of the headline cells, if the run has some.
+func featureSections(env *results.Environment, list []*results.Group) []pageSection {
+	list, _ = splitRows(list, headlineCells)
+	if len(list) == 0 {
+		return nil
+	}
+	t := withoutColumns(featureTable(list), "CPU µs")
+	t.Note = gapNote
+	section := pageSection{name: features.Set, text: t.Markdown() + "\n" + machineSection(env)}
+	for _, name := range headlineCells {
+		g := results.Find(list, name, features.WorkSide)
+		if g == nil || len(g.Samples) < rows.LeastPairs || failureOf(g) != "" {
+			section.refusal = fmt.Errorf("%s lacks %d turns: run all of ROWS=%s", name, rows.LeastPairs, features.Set)
+		}
+	}
+	return []pageSection{section}
 }
 
 // failureOf returns why a side ended early, if it did.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/features"
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/bench/systems"
 )
@@ -33,6 +34,7 @@ Examples:
   make bench ROWS=failover          only the waits of Go and JavaScript clients for a new leader; about 90 s
   make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
   make bench ROWS=jobs PEERS=nats   a work queue beside NATS JetStream; about 3 minutes
+  make bench ROWS=features          every feature through every interface; about 10 minutes
   make bench ROWS=publish-1k PROFILE=1
                                     one row, with pprof files
   make bench ARGS=--quick           a rough run in about a minute
@@ -91,7 +93,7 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 	if *list {
-		return nil, cmp.Or(rows.WriteInventory(stdout), flag.ErrHelp)
+		return nil, cmp.Or(rows.WriteInventory(stdout), features.WriteInventory(stdout), flag.ErrHelp)
 	}
 	if err := checkNotZero(fs, &cfg); err != nil {
 		return nil, err
