@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench/features"
 	"github.com/mortarmq/mortarmq/bench/results"
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/bench/systems"
@@ -79,13 +80,15 @@ func writeSections(path string, sections []pageSection) error {
 
 // pageSections returns the sections for which a run has results.
 func pageSections(env *results.Environment, list []*results.Group) []pageSection {
+	cells, list := splitRows(list, features.Names())
 	headlines, list := splitRows(list, rows.InSet(rows.HeadlineSet))
 	faults, list := splitFaults(list)
 	apps, list := splitRows(list, appRows())
 	links, list := splitRows(list, rows.InSet(rows.LinksSet))
 	steady, list := splitRows(list, rows.AllSteadyRows())
 	tail, others := splitRows(list, rows.InSet(rows.TailSet))
-	return slices.Concat(tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
+	return slices.Concat(featureSections(env, cells),
+		tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
 		linkSections(env, links), headlineSections(env, headlines), steadySections(steadyLines(steady), env),
 		shortRunSections(env, others))
 }
