@@ -124,14 +124,18 @@ func (r *Runner) runCell(ctx context.Context, c Cell) error {
 	return err
 }
 
-// warmUp runs a turn of half the length. It repeats one that ended much earlier, which underestimates the rate.
+// warmUp runs turns of half the length. Counted work that ends much earlier underestimates the rate, because its start
+// weighs too much, so it is repeated while its count grows.
 func (r *Runner) warmUp(ctx context.Context, s *side, t *Turn) (results.Sample, error) {
 	t.Length /= 2
-	sample, err := r.turn(ctx, s, t)
-	if err == nil && float64(sample.Messages) < sample.MsgsPerSec*t.Length.Seconds()/4 {
-		return r.turn(ctx, s, t)
+	for previous := uint64(0); ; {
+		sample, err := r.turn(ctx, s, t)
+		short := float64(sample.Messages) < sample.MsgsPerSec*t.Length.Seconds()/2
+		if err != nil || !short || sample.Messages < 2*previous {
+			return sample, err
+		}
+		previous = sample.Messages
 	}
-	return sample, err
 }
 
 // turn runs a side once. It first starts and prepares the side's server, unless that runs.

@@ -1,6 +1,7 @@
 package features
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,8 +17,12 @@ import (
 )
 
 const (
+	// Each handler of a worker gets at least leastJobs. Other consumers get leastStored messages, or leastStoredBytes
+	// if those are fewer.
+	leastJobs                     = 8
+	leastStored, leastStoredBytes = 4000, 8 << 20
 	// A backlog has up to mostStored messages, and a third of Settings.BacklogBytes.
-	leastStored, mostStored = 200, 1_000_000
+	mostStored = 1_000_000
 	// checkLimit is how long the broker's statistics may lag.
 	checkLimit = 5 * time.Second
 )
@@ -102,8 +107,8 @@ func (t *Turn) checkedJob(ctx context.Context, a api, job load.Job) error {
 	}
 	defer c.Close()
 	if job.Kind == load.Drain {
-		most := min(mostStored, uint64(t.Settings.BacklogBytes)/3/uint64(job.Size))
-		job.Count = max(1, t.Count(min(leastStored, most), most))
+		least := cmp.Or(leastJobs*job.Handlers, min(leastStored, leastStoredBytes/job.Size))
+		job.Count = t.Count(uint64(least), min(mostStored, uint64(t.Settings.BacklogBytes)/3/uint64(job.Size)))
 		if err := t.fill(ctx, job); err != nil {
 			return err
 		}

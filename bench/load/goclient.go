@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -35,11 +36,12 @@ func NewGo(o GoOptions) Library { return Library{goClient(o)} }
 
 type goClient GoOptions
 
-func (g goClient) dial(ctx context.Context) (*client.Client, error) { return GoOptions(g).Connect(ctx) }
+func (g goClient) dial(ctx context.Context, opts ...client.Option) (*client.Client, error) {
+	return GoOptions(g).Connect(ctx, opts...)
+}
 
-// Connect returns a Go client with the options.
-func (g GoOptions) Connect(ctx context.Context) (*client.Client, error) {
-	var opts []client.Option
+// Connect returns a Go client with these options and further ones.
+func (g GoOptions) Connect(ctx context.Context, opts ...client.Option) (*client.Client, error) {
 	if g.Token != "" {
 		opts = append(opts, client.WithToken(g.Token))
 	}
@@ -182,7 +184,11 @@ func (b *batchProducer) send(ctx context.Context, chunk []message, responded fun
 }
 
 func (g goClient) consume(ctx context.Context, job Job, s sink) error {
-	c, err := g.dial(ctx)
+	log := slog.Default()
+	if job.Retry { // the client logs each failure
+		log = slog.New(slog.DiscardHandler)
+	}
+	c, err := g.dial(ctx, client.WithLogger(log))
 	if err != nil {
 		return err
 	}
