@@ -50,7 +50,11 @@ func minimalServer(job load.Job) Work { return viaFloor.work(job).on(durableFloo
 // beside returns a cell for each interface that runs a job, all with the same floor.
 func beside(floor Work, feature, variation string, figure rows.Figure, job load.Job, apis ...api) (cells []Cell) {
 	for _, a := range apis {
-		cells = append(cells, Cell{Feature: feature, Variation: variation, Figure: figure, Work: a.work(job), Floor: floor})
+		c := Cell{Feature: feature, Variation: variation, Figure: figure, Work: a.work(job), Floor: floor}
+		if job.Size == largeSize { // removing a turn's files takes longer than the turn
+			c.Rounds = rows.LeastPairs
+		}
+		cells = append(cells, c)
 	}
 	return cells
 }

@@ -29,7 +29,7 @@ const (
 
 const (
 	defaultRounds = 4
-	defaultTurn   = 200 * time.Millisecond
+	defaultTurn   = 150 * time.Millisecond
 	profiledTurn  = 4 * time.Second
 	// turnLimit is the time beyond its length after which a turn fails.
 	turnLimit = time.Minute

@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// shareFetchWait is short, because the last acknowledgements wait for the fetch that is in flight.
+const shareFetchWait = 50 * time.Millisecond
+
 // NewShare is NewFranz with share groups instead of consumer groups. A worker fetches as many records as it has
 // handlers.
 func NewShare(o FranzOptions) Library { return Library{shareGroup{franz(o)}} }
@@ -31,7 +34,7 @@ func (g shareGroup) consume(ctx context.Context, job Job, s sink) error {
 		return fmt.Errorf("configure share group %s: %w", job.Group, err)
 	}
 	opts := []kgo.Opt{kgo.ShareGroup(job.Group), kgo.ConsumeTopics(job.Topic.Name),
-		kgo.WithHooks(onShareFetch(s.assigned))}
+		kgo.FetchMaxWait(shareFetchWait), kgo.WithHooks(onShareFetch(s.assigned))}
 	if job.Workers > 0 {
 		opts = append(opts, kgo.ShareMaxRecords(int32(job.handlers())), kgo.ShareMaxRecordsStrict())
 	}
