@@ -100,7 +100,8 @@ func (r *Runner) runCell(ctx context.Context, c Cell) error {
 				err = fmt.Errorf("the turn has no figure in %s", c.Figure.Name)
 			}
 			if err == nil {
-				if sample.Round = round; round > 0 {
+				sample.Round = round
+				if round > 0 {
 					samples = append(samples, sample)
 				}
 				continue

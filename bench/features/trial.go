@@ -3,17 +3,18 @@ package features
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench/load"
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
@@ -127,11 +128,11 @@ func (t *Turn) checkedJob(ctx context.Context, a api, job load.Job) error {
 	return await.Poll(ctx, "the broker shows the work as done", func() error {
 		switch {
 		case job.Kind != load.Drain && job.Kind != load.Deliver:
-			return checkStored(ctx, admin.New(c), t.Name, t.sample.Messages)
+			return checkStored(ctx, c, t.Name, t.sample.Messages)
 		case a.name == viaFranz.name: // a Kafka group is not listed, and its load waits for the last commit
 			return nil
 		default:
-			return checkFinished(ctx, admin.New(c), t.Name)
+			return checkFinished(ctx, c, t.Name)
 		}
 	})
 }
@@ -143,26 +144,28 @@ func (t *Turn) fill(ctx context.Context, job load.Job) error {
 	return err
 }
 
-func checkStored(ctx context.Context, a *admin.Client, topic string, acknowledged uint64) error {
-	topics, err := a.Topics(ctx)
-	if err != nil {
-		return err
+// listing returns what the broker lists of one topic, or of its groups.
+func listing(ctx context.Context, c *client.Client, what protocol.StatsList, topic string) (l stat.Listing, err error) {
+	text, err := c.ShareStats(ctx, protocol.Stats{List: what, Topic: topic})
+	if err == nil {
+		err = json.Unmarshal(text, &l)
 	}
-	var stored uint64
-	if i := slices.IndexFunc(topics, func(t admin.Topic) bool { return t.Name == topic }); i >= 0 {
-		stored = topics[i].Messages
+	return l, err
+}
+
+func checkStored(ctx context.Context, c *client.Client, topic string, acknowledged uint64) error {
+	l, err := listing(ctx, c, protocol.ListTopics, topic)
+	if err == nil && (len(l.Topics) != 1 || l.Topics[0].Messages != acknowledged) {
+		return fmt.Errorf("%d messages were acknowledged, but the broker has %+v", acknowledged, l.Topics)
 	}
-	if stored != acknowledged {
-		return fmt.Errorf("%d messages were acknowledged, but %d are stored", acknowledged, stored)
-	}
-	return nil
+	return err
 }
 
 // checkFinished fails unless the topic's one group has finished every message.
-func checkFinished(ctx context.Context, a *admin.Client, topic string) error {
-	groups, err := a.Groups(ctx, topic)
-	if err == nil && (len(groups) != 1 || groups[0].Lag+groups[0].InFlight+groups[0].Waiting+groups[0].Delayed > 0) {
-		return fmt.Errorf("the messages are not finished by one group: %+v", groups)
+func checkFinished(ctx context.Context, c *client.Client, topic string) error {
+	l, err := listing(ctx, c, protocol.ListGroups, topic)
+	if g := l.Groups; err == nil && (len(g) != 1 || g[0].Lag+g[0].InFlight+g[0].Waiting+g[0].Delayed > 0) {
+		return fmt.Errorf("the messages are not finished by one group: %+v", g)
 	}
 	return err
 }

@@ -87,8 +87,9 @@ type sharing struct {
 func (s *sharing) producer(ctx context.Context, job Job, _ int, o *outcomes) (producer, error) {
 	s.once.Do(func() {
 		job.Producers = 1
-		var p producer
-		if p, s.err = s.adapter.producer(ctx, job, 0, o); s.err == nil {
+		p, err := s.adapter.producer(ctx, job, 0, o)
+		s.err = err
+		if err == nil {
 			s.shared = closedOnce{p, sync.OnceFunc(p.close)}
 		}
 	})
