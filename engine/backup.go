@@ -72,17 +72,27 @@ func (b *backupServer) handleRequest(c port.Client, req uint64, payload []byte) 
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), backupTimeout)
 		defer cancel()
-		result, err := b.executeAction(ctx, &m)
+		buffers := backupBufferPool.Get().(*backupBuffers)
+		result, err := b.executeAction(ctx, &m, buffers)
 		b.activeRequestCount.Add(-1)
-		c.Complete(req, backupResponse(result, err))
+		if err != nil {
+			// The buffers are not reused, because after a timeout a store may still append to them.
+			c.Complete(req, backupErrorFrame(err))
+		} else {
+			buffers.frame = (&protocol.OKFrame{RequestOp: protocol.OpBackup, Result: result}).AppendFrame(buffers.frame[:0])
+			c.Complete(req, buffers.frame)
+			backupBufferPool.Put(buffers)
+		}
 		c.Flush()
 	}()
 }
 
-func backupResponse(result []byte, err error) []byte {
-	if err == nil {
-		return (&protocol.OKFrame{RequestOp: protocol.OpBackup, Result: result}).AppendFrame(nil)
-	}
+// backupBuffers is the memory in which a response is built.
+type backupBuffers struct{ records, frame []byte }
+
+var backupBufferPool = sync.Pool{New: func() any { return new(backupBuffers) }}
+
+func backupErrorFrame(err error) []byte {
 	code, ok := protocol.CodeOf(err)
 	if !ok {
 		code = protocol.CodeInternal
@@ -90,7 +100,7 @@ func backupResponse(result []byte, err error) []byte {
 	return protocol.AppendErr(nil, code, protocol.OpBackup, strings.TrimSuffix(err.Error(), ": "+code.Error()))
 }
 
-func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup) ([]byte, error) {
+func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup, buffers *backupBuffers) ([]byte, error) {
 	switch m.Action {
 	case protocol.BackupBegin:
 		return b.beginBackup(ctx)
@@ -110,7 +120,9 @@ func (b *backupServer) executeAction(ctx context.Context, m *protocol.Backup) ([
 		case m.Action == protocol.BackupState:
 			return cut.readManifestOrSnapshot(m.Item, m.Position)
 		}
-		return cut.readRecords(ctx, b.engine, m.Item, m.Position)
+		var err error
+		buffers.records, err = cut.readRecords(ctx, b.engine, m.Item, m.Position, buffers.records)
+		return buffers.records, err
 	}
 }
 

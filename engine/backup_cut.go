@@ -173,12 +173,13 @@ func (c *backupCut) readManifestOrSnapshot(item uint32, offset uint64) ([]byte, 
 
 // readRecords returns as many records of the partition c.partitions[item] as fit in one response. The parameter from is
 // a sequence in the first record to return. Records that were published after the cut are left out. If the reads are
-// slow, it returns fewer records, because a request that timed out would start again at the same record.
-func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
+// slow, it returns fewer records, because a request that timed out would start again at the same record. The result
+// reuses the memory of buf.
+func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64, buf []byte) ([]byte, error) {
 	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
 	}
-	r := backupRecordReader{engine: e, partition: &c.partitions[item], nextSeq: wal.Sequence(from)}
+	r := backupRecordReader{engine: e, partition: &c.partitions[item], nextSeq: wal.Sequence(from), records: buf[:0]}
 	for uint64(r.nextSeq) < r.partition.Next && len(r.records)+backupReadBytes <= maxBackupResponseBytes {
 		full, err := pollReply(ctx, e, r.readNextChunk)
 		if err != nil {

@@ -50,7 +50,7 @@ func (e *Engine) TakeBackupCut(ctx context.Context) (*backupCut, error) {
 }
 
 func (c *backupCut) ReadRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
-	return c.readRecords(ctx, e, item, from)
+	return c.readRecords(ctx, e, item, from, nil)
 }
 
 func (o *Options) DisableCopyOnWrite(log *slog.Logger) {
