@@ -2,14 +2,11 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
-	// fileBytes is the size at which a record file ends. Retention drops whole files.
+	// fileBytes is the size from which a record file takes no more responses. Retention drops whole files.
 	fileBytes = 64 << 20
 	// smallFileBytes is the size below which a partition's last file is rewritten with the new records, so that frequent runs do not pile
 	// up small files.
@@ -45,38 +42,6 @@ func (h *holding) end() uint64 {
 	return h.files[len(h.files)-1].Next
 }
 
-// copyPartition adds the missing records of one of the cut's partitions.
-func (r *run) copyPartition(ctx context.Context, c *cut, item int) error {
-	p := &c.Partitions[item]
-	h := r.have[p.dir()]
-	from := max(p.First, h.end())
-	if len(h.files) == 0 {
-		h.confirmed = true
-	} else if !h.confirmed {
-		from-- // read the last record again: a source that was rolled back has other records under the same sequences
-	}
-	w := partitionWriter{dir: r.dir, cluster: c.ClusterID, p: p, h: h}
-	err := c.readRecords(ctx, item, from, func(rec record) error {
-		if h.confirmed && (w.file != nil || len(h.files) == 0 || rec.first == h.end()) {
-			r.advance(rec.next-max(rec.first, p.First), len(rec.data))
-			return w.add(ctx, rec)
-		}
-		if last := h.files[len(h.files)-1]; rec.first != last.LastRecord || rec.next != last.Next || rec.crc != last.LastCRC {
-			return r.otherSource("%v has a different message at sequence %d", p, from)
-		}
-		h.confirmed = true
-		return nil
-	})
-	if err == nil || errors.Is(err, protocol.CodeBackupCutGone) || errors.Is(err, protocol.CodeBackupDataGone) {
-		if err := w.finish(); err != nil {
-			return err
-		}
-	} else if w.file != nil {
-		w.file.discard()
-	}
-	return err
-}
-
 // partitionWriter appends records to the files of a holding.
 type partitionWriter struct {
 	dir     *directory
@@ -87,14 +52,32 @@ type partitionWriter struct {
 	entry   File
 }
 
-func (w *partitionWriter) add(ctx context.Context, r record) error {
-	if w.file == nil {
-		if err := w.begin(ctx, r.first); err != nil {
+// writeAll appends the spans of a queue until it is closed. It publishes the last file only if the queue says so.
+func (w *partitionWriter) writeAll(ctx context.Context, q *spanQueue) error {
+	defer func() {
+		if w.file != nil {
+			w.file.discard()
+		}
+	}()
+	for s := range q.spans {
+		if err := w.add(ctx, s); err != nil {
 			return err
 		}
 	}
-	w.entry.Next, w.entry.LastRecord, w.entry.LastCRC = r.next, r.first, r.crc
-	if err := w.file.write(r.data); err != nil || w.file.size < fileBytes {
+	if !q.keepLastFile {
+		return nil
+	}
+	return w.finish()
+}
+
+func (w *partitionWriter) add(ctx context.Context, s span) error {
+	if w.file == nil {
+		if err := w.begin(ctx, s.first); err != nil {
+			return err
+		}
+	}
+	w.entry.Next, w.entry.LastRecord, w.entry.LastCRC = s.last.next, s.last.first, s.last.crc
+	if err := w.file.write(s.data); err != nil || w.file.size < fileBytes {
 		return err
 	}
 	return w.finish()
@@ -113,7 +96,15 @@ func (w *partitionWriter) begin(ctx context.Context, first uint64) (err error) {
 	}
 	small := w.h.files[last]
 	w.h.files, w.entry.First = w.h.files[:last], small.First
-	return w.dir.Records(ctx, w.p, small, w.file.write)
+	records := make([]byte, 0, small.Size)
+	err = w.dir.Records(ctx, w.p, small, func(record []byte) error {
+		records = append(records, record...)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return w.file.write(records)
 }
 
 func (w *partitionWriter) finish() error {

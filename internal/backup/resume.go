@@ -25,6 +25,8 @@ func (d *directory) remember(cluster string, p Partition, f File) error {
 	if err != nil {
 		return err
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	log, err := d.root.OpenFile(resumeName, os.O_WRONLY|os.O_CREATE|os.O_APPEND, fileMode)
 	if err != nil {
 		return d.writeError(err)

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -11,7 +12,8 @@ import (
 // releaseTimeout bounds the wait for the release of a cut, which the broker also drops by itself.
 const releaseTimeout = 2 * time.Second
 
-// Source is the broker to back up; *client.Client implements it. Its responses are validated before use.
+// Source is the broker to back up; *client.Client implements it. It gets one request at a time, and must not reuse the
+// memory of a response. Its responses are validated before use.
 type Source interface {
 	Backup(ctx context.Context, request protocol.Backup) ([]byte, error)
 }
@@ -90,14 +92,24 @@ func (c *cut) readState(ctx context.Context, item int, size int64, each func([]b
 	return nil
 }
 
-// readRecords calls each for the records of a partition, from the one that holds the sequence from to the end of the cut.
-func (c *cut) readRecords(ctx context.Context, item int, from uint64, each func(record) error) error {
+// span is consecutive records of a partition, already validated.
+type span struct {
+	data []byte
+	// first is the sequence at which data begins, and last is its last record.
+	first uint64
+	last  record
+}
+
+// readRecords calls each for the records of a partition, from the one that holds the sequence from to the end of the
+// cut. Each span is one response, and each may keep it.
+func (c *cut) readRecords(ctx context.Context, item int, from uint64, each func(span) error) error {
 	p := &c.Partitions[item]
 	for next := from; next < p.Next; {
 		data, err := c.source.Backup(ctx, protocol.Backup{Action: protocol.BackupRecords, Cut: c.id, Item: uint32(item), Position: next})
 		if err != nil {
 			return err
 		}
+		s := span{data: data}
 		for more := true; more; more = len(data) > 0 {
 			r, err := parseRecord(data)
 			if err == nil && (r.first > next || (r.first < next && next != from) || r.next <= next || r.next > p.Next) {
@@ -106,10 +118,11 @@ func (c *cut) readRecords(ctx context.Context, item int, from uint64, each func(
 			if err != nil {
 				return invalidResponse(fmt.Errorf("%v, sequence %d: %w", p, next, err))
 			}
-			if err := each(r); err != nil {
-				return err
-			}
+			s.first, s.last = cmp.Or(s.first, r.first), r
 			data, next = data[len(r.data):], r.next
+		}
+		if err := each(s); err != nil {
+			return err
 		}
 	}
 	return nil

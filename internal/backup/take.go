@@ -109,6 +109,7 @@ func (r *run) resume(ctx context.Context, e *resumeEntry) error {
 	if r.otherCluster(e.ClusterID) || r.dir.scan(ctx, &e.Partition, f, func(record) error { return nil }) != nil {
 		return ctx.Err()
 	}
+	r.dir.markUnsynced(e.path(f)) // that run has flushed the file, but not its name
 	h := r.holdingOf(&e.Partition)
 	h.files = append(slices.DeleteFunc(h.files, func(old File) bool { return old.First >= f.First }), f)
 	h.next = max(h.next, f.Next)
@@ -227,17 +228,7 @@ func (r *run) copyCut(ctx context.Context) (*Manifest, error) {
 			return nil, err
 		}
 	}
-	var gone error
-	for i := range c.Partitions {
-		switch err := r.copyPartition(ctx, c, i); {
-		case errors.Is(err, protocol.CodeBackupDataGone):
-			gone = err // copy the other partitions anyway, so that the next cut is soon done
-		case err != nil:
-			return nil, err
-		}
-		c.Partitions[i].Files = slices.Clone(r.have[c.Partitions[i].dir()].files)
-	}
-	return &c.Manifest, gone
+	return &c.Manifest, r.copyPartitions(ctx, c)
 }
 
 // plan checks that a cut continues the backup, and works out which files can be kept.

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bufio"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -13,6 +12,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/internal/writeback"
 )
 
 // A backup holds every message, so only its owner may read it.
@@ -28,11 +32,10 @@ var ownFile = regexp.MustCompile(`^(state/[0-9a-f]{64}\.bin|topics/\d+-\d+/\d+/\
 type directory struct {
 	Backup
 	lock *os.File
+	// mu guards unsynced, the resume log and the creation of directories while partitions are written.
+	mu sync.Mutex
 	// unsynced are the directories with new entries.
 	unsynced map[string]bool
-	buffer   *bufio.Writer
-	// startWriteback is the function of that name, except in tests.
-	startWriteback func(*os.File) error
 }
 
 // openDirectory creates dir, or opens it if it is empty or holds a backup.
@@ -44,10 +47,7 @@ func openDirectory(dir string) (*directory, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the backup directory: %w", err)
 	}
-	d := &directory{
-		Backup: Backup{root: root}, unsynced: map[string]bool{},
-		buffer: bufio.NewWriterSize(nil, ioBufferBytes), startWriteback: startWriteback,
-	}
+	d := &directory{Backup: Backup{root: root}, unsynced: map[string]bool{}}
 	if err := d.claim(); err != nil {
 		d.close()
 		return nil, err
@@ -90,24 +90,21 @@ func (d *directory) close() {
 	_ = d.root.Close()
 }
 
-// writebackBytes is how much of a file goes to the disk at a time. The flush of a whole file would make a broker on the
-// same disk wait for it.
-const writebackBytes = 2 * ioBufferBytes
-
-// newFile is a file that is being written under a temporary name. A directory has one at a time.
+// newFile is a file that is being written under a temporary name. Each subdirectory has one at a time.
 type newFile struct {
 	d    *directory
 	temp string
 	file *os.File
+	out  *writeback.Writer
 	sum  hash.Hash
 	size int64
-	// sizeAtWriteback is what size was when writeback last started.
-	sizeAtWriteback int64
 }
 
 func (d *directory) create(dir string) (*newFile, error) {
 	f := &newFile{d: d, temp: path.Join(dir, partialName), sum: sha256.New()}
+	d.mu.Lock()
 	err := d.root.MkdirAll(dir, dirMode)
+	d.mu.Unlock()
 	if err == nil {
 		_ = d.root.Remove(f.temp) // left by an interrupted run; if it stays, the next call fails
 		f.file, err = d.root.OpenFile(f.temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
@@ -115,7 +112,7 @@ func (d *directory) create(dir string) (*newFile, error) {
 	if err != nil {
 		return nil, d.writeError(err)
 	}
-	d.buffer.Reset(f.file)
+	f.out = writeback.NewWriter(f.file)
 	return f, nil
 }
 
@@ -126,41 +123,29 @@ func (d *directory) writeError(err error) error {
 	return fmt.Errorf("writing the backup in %q: %w", d.root.Name(), err)
 }
 
+// write appends b, and hashes it meanwhile. It does not buffer.
 func (f *newFile) write(b []byte) error {
-	f.sum.Write(b)
-	for piece := range slices.Chunk(b, ioBufferBytes) {
-		f.size += int64(len(piece))
-		_, err := f.d.buffer.Write(piece)
-		if err == nil && f.size-f.sizeAtWriteback >= writebackBytes {
-			f.sizeAtWriteback = f.size
-			err = f.d.startWriteback(f.file)
-		}
-		if err != nil {
-			return f.d.writeError(err)
-		}
-	}
-	return nil
+	var hashing sync.WaitGroup
+	hashing.Go(func() { f.sum.Write(b) })
+	defer hashing.Wait()
+	f.size += int64(len(b))
+	_, err := f.out.Write(b)
+	return f.d.writeError(err)
 }
 
 func (f *newFile) blob() Blob { return Blob{Size: f.size, SHA256: hex.EncodeToString(f.sum.Sum(nil))} }
 
 // publish flushes the file and gives it its name. The name is durable after the next syncDirs.
 func (f *newFile) publish(name string) error {
-	err := f.d.buffer.Flush()
+	err := errors.Join(f.file.Sync(), f.file.Close())
 	if err == nil {
-		err = f.file.Sync()
-	}
-	if err = errors.Join(err, f.file.Close()); err == nil {
 		err = f.d.root.Rename(f.temp, name)
 	}
 	if err != nil {
 		f.discard()
 		return f.d.writeError(err)
 	}
-	for dir := name; dir != "."; {
-		dir = path.Dir(dir)
-		f.d.unsynced[dir] = true
-	}
+	f.d.markUnsynced(name)
 	return nil
 }
 
@@ -169,11 +154,24 @@ func (f *newFile) discard() {
 	_ = f.d.root.Remove(f.temp)
 }
 
+// markUnsynced makes the next syncDirs flush the directories that lead to a file.
+func (d *directory) markUnsynced(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for dir := name; dir != "."; {
+		dir = path.Dir(dir)
+		d.unsynced[dir] = true
+	}
+}
+
 func (d *directory) syncDirs() error {
+	var group errgroup.Group
+	group.SetLimit(parallelWriters)
 	for dir := range d.unsynced {
-		if err := syncDir(d.root.Open(dir)); err != nil {
-			return d.writeError(err)
-		}
+		group.Go(func() error { return syncDir(d.root.Open(dir)) })
+	}
+	if err := group.Wait(); err != nil {
+		return d.writeError(err)
 	}
 	clear(d.unsynced)
 	return nil

@@ -6,12 +6,18 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
 // poolBytes bounds the buffers that creating a journal needs.
 const poolBytes = 64 << 20
+
+// parallelDirs is how many directories are flushed at once.
+const parallelDirs = 8
 
 // createFile creates or truncates a file, has fill write it, and flushes it.
 func createFile(path string, fill func(*os.File) error) error {
@@ -67,16 +73,12 @@ func (s dirSet) add(root, dir string) {
 }
 
 func (s dirSet) sync() error {
+	var group errgroup.Group
+	group.SetLimit(parallelDirs)
 	for dir := range s {
-		f, err := os.Open(dir)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
-			return err
-		}
+		group.Go(func() error { return dirsync.Sync(dir) })
 	}
-	return nil
+	return group.Wait()
 }
 
 type waiter struct{ *ring.Ring }

@@ -24,7 +24,7 @@ type Shard struct {
 	Journal int
 }
 
-// State is everything that Commit writes.
+// State is everything that StartJournal and Commit write.
 type State struct {
 	// Epoch must not be 0, or below the epoch of any record or snapshot.
 	Epoch format.Epoch
@@ -60,13 +60,23 @@ type Snapshot struct {
 	Filler []byte
 }
 
-// Commit writes the shard's journal, snapshots and checkpoint table, and makes all its files durable. It may be
-// repeated with another state as long as no broker has opened the shard.
-func (s Shard) Commit(state *State) error {
-	point, err := s.startJournal(state)
-	if err != nil {
-		return err
-	}
+// Journal is a shard's journal, ready for Commit.
+type Journal struct {
+	shard Shard
+	point format.JournalPoint
+}
+
+// StartJournal writes the shard's journal. It does not need state.Partitions, and may run while segments are written.
+// It and Commit may be repeated with another state as long as no broker has opened the shard.
+func (s Shard) StartJournal(state *State) (Journal, error) {
+	point, err := s.startRound(state)
+	return Journal{s, point}, err
+}
+
+// Commit writes the shard's snapshots and checkpoint table, and makes all its files durable. state is the one that
+// started the journal, with its partitions.
+func (j Journal) Commit(state *State) error {
+	s, point := j.shard, j.point
 	journalDir, topics := format.JournalPath(s.Dir, s.Journal), filepath.Join(s.Dir, format.TopicsDir)
 	if err := os.MkdirAll(topics, 0o750); err != nil {
 		return err

@@ -77,7 +77,7 @@ func TestWriteSegment_RefusesBadRecords(t *testing.T) {
 
 func TestFingerprint_ChangesWhenTheJournalIsOpened(t *testing.T) {
 	s, state := Shard{Dir: t.TempDir()}, State{Epoch: 5, JournalFileBytes: 2 << 20}
-	check(t, s.Commit(&state))
+	check(t, commit(s, &state))
 	before, err := s.Fingerprint()
 	check(t, err)
 	check(t, withDisk(func(disk diskio.Waiter, pool *ring.Pool) error {
@@ -101,7 +101,7 @@ func TestCommit_OpensTheJournalAgainOnlyIfItMust(t *testing.T) {
 	wantOpened := func(when string, want bool) {
 		before, err := s.Fingerprint()
 		check(t, err)
-		check(t, s.Commit(&state))
+		check(t, commit(s, &state))
 		after, err := s.Fingerprint()
 		check(t, err)
 		if point := s.committedPoint(); (after != before) != want || point.Epoch <= state.Epoch || point.Log != state.Log {
@@ -133,13 +133,21 @@ func TestCommit_ReportsADamagedJournalOfAnEarlierCommit(t *testing.T) {
 		"round":     flipAt(4096 + 20),
 	} {
 		s, state := Shard{Dir: t.TempDir()}, State{Epoch: 5, JournalFileBytes: 2 << 20}
-		check(t, s.Commit(&state))
+		check(t, commit(s, &state))
 		dir := format.JournalPath(s.Dir, 0)
 		check(t, damage(filepath.Join(dir, "journal-000001.mmj")))
-		if err := s.Commit(&state); err == nil || !strings.Contains(err.Error(), "remove "+dir) {
+		if err := commit(s, &state); err == nil || !strings.Contains(err.Error(), "remove "+dir) {
 			t.Errorf("%s: got %v", name, err)
 		}
 		check(t, os.RemoveAll(dir))
-		check(t, s.Commit(&state))
+		check(t, commit(s, &state))
 	}
+}
+
+func commit(s Shard, state *State) error {
+	j, err := s.StartJournal(state)
+	if err != nil {
+		return err
+	}
+	return j.Commit(state)
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// startJournal creates the journal if needed and appends a START round above the state's epoch, for the checkpoint
+// startRound creates the journal if needed and appends a START round above the state's epoch, for the checkpoint
 // table to refer to. It keeps the round of an earlier Commit if it can, because opening a journal reads its files, and
 // the last Commit of a move runs while writes are paused.
-func (s Shard) startJournal(state *State) (point format.JournalPoint, err error) {
+func (s Shard) startRound(state *State) (point format.JournalPoint, err error) {
 	if earlier := s.committedPoint(); earlier.Epoch > state.Epoch {
 		earlier.Log = state.Log
 		return earlier, nil

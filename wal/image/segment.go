@@ -7,12 +7,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 
+	"github.com/mortarmq/mortarmq/internal/writeback"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // writeBufferBytes is the size in bytes of a segment's write buffer.
 const writeBufferBytes = 256 << 10
+
+var writeBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, writeBufferBytes) }}
 
 // Segment describes a complete and durable log file.
 type Segment struct {
@@ -65,7 +69,9 @@ func (s Shard) writeLog(path string, id format.StreamID, base format.Sequence, r
 	w := &logWriter{header: format.SegmentHeader{Stream: id, Journal: s.Journal, Base: base}, segment: Segment{Base: base, Next: base}}
 	w.index.Start(id, base, 0)
 	return w, createFile(path, func(f *os.File) error {
-		w.out = bufio.NewWriterSize(f, writeBufferBytes)
+		w.out = writeBuffers.Get().(*bufio.Writer)
+		defer writeBuffers.Put(w.out)
+		w.out.Reset(writeback.NewWriter(f))
 		if err := records(w.append); err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ import (
 // parallelFiles is how many segments are written at once, so that one's flush overlaps the next one's checksums.
 const parallelFiles = 8
 
-// parallelShards is how many shards are committed at once.
+// parallelShards is how many shards are started or committed at once.
 const parallelShards = 4
 
 // receiptInterval is how many bytes are copied between two saves of the receipt, per segment that it lists. A killed restore thus keeps most
@@ -276,15 +276,16 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 			return err
 		}
 	}
-	err := r.copy(ctx, missing)
+	journals := make([]image.Journal, len(states))
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.Go(func() error { return r.copy(groupCtx, missing) })
+	group.Go(func() error { return r.startJournals(groupCtx, states, journals) })
+	err := group.Wait()
 	if err = cmp.Or(err, r.receipt.save(r.dir)); err != nil { // saved in any case, so that the next run can skip what is done
 		return err
 	}
 	r.addPartitions(states)
-	if err := r.commit(ctx, states); err != nil {
-		return err
-	}
-	if err := r.receipt.save(r.dir); err != nil {
+	if err := r.eachShard(ctx, func(i int) error { return journals[i].Commit(&states[i]) }); err != nil {
 		return err
 	}
 	id := r.identity()
@@ -292,20 +293,31 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 	return r.dir.Finish(id)
 }
 
-// commit writes every shard's journal, snapshots and checkpoint table, and notes the fingerprint of journal 0.
-func (r *restorer) commit(ctx context.Context, states []image.State) error {
+// startJournals fills journals, and notes the fingerprint of journal 0.
+func (r *restorer) startJournals(ctx context.Context, states []image.State, journals []image.Journal) error {
+	return r.eachShard(ctx, func(i int) (err error) {
+		journals[i], err = r.dir.Shard(i).StartJournal(&states[i])
+		if err != nil || i > 0 {
+			return err
+		}
+		fingerprint, err := r.dir.Shard(0).Fingerprint()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.receipt.Journal = fingerprint
+		return err
+	})
+}
+
+// eachShard calls write with the number of every shard, several at once.
+func (r *restorer) eachShard(ctx context.Context, write func(shard int) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelShards)
-	for i := range states {
+	for i := range int(r.shards) {
 		group.Go(func() error {
-			err := ctx.Err()
-			if err == nil {
-				err = r.dir.Shard(i).Commit(&states[i])
+			if err := ctx.Err(); err != nil {
+				return err
 			}
-			if err == nil && i == 0 {
-				r.receipt.Journal, err = r.dir.Shard(0).Fingerprint()
-			}
-			return err
+			return write(i)
 		})
 	}
 	return group.Wait()

@@ -2,8 +2,10 @@ package restore
 
 import (
 	"encoding/json"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,6 +18,14 @@ var mortard, mortarmq string
 
 func TestMain(m *testing.M) {
 	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
+}
+
+// withoutJournals hides the journals of a data directory, which a restore writes beside the segments.
+type withoutJournals struct{ fs.FS }
+
+func (d withoutJournals) ReadDir(name string) ([]fs.DirEntry, error) {
+	entries, err := fs.ReadDir(d.FS, name)
+	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "journal" }), err
 }
 
 func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
@@ -42,11 +52,11 @@ func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
 	harness.Check(t, err)
 	defer b.Close()
 
-	// The target gets the files that a crash right after the only segment would leave.
+	// The target gets the files that a crash right after the only segment would leave, before any journal.
 	target, dir := filepath.Join(t.TempDir(), "data"), t.TempDir()
 	snapshot := func(done, _ int64) {
 		if done > 0 {
-			if err := os.CopyFS(target, os.DirFS(dir)); err != nil {
+			if err := os.CopyFS(target, withoutJournals{os.DirFS(dir)}); err != nil {
 				t.Error(err)
 			}
 		}
