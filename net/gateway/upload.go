@@ -8,6 +8,8 @@ const (
 	// While requests wait for Memory.Requests, uploads get 1/contendedDivisor of their budget. More of them would only
 	// join that queue, and take memory from the publishes that drain it.
 	contendedDivisor = 8
+	// Requests that are charged whole before they arrive may hold 1/wholeDivisor of the limit for uploads.
+	wholeDivisor = 8
 	// While memory is scarce, requests that have not arrived may hold 1/reserveAheadDivisor of Memory.Requests.
 	reserveAheadDivisor = 8
 )
@@ -30,18 +32,34 @@ func (u *Upload) NextPiece() int {
 	if u.length <= SmallMessageBytes {
 		return 0
 	}
-	limit := u.memory.uploads.Limit()
-	if u.memory.Requests.contended(0) {
-		limit /= contendedDivisor
-	} else if u.length > maxModerateBytes {
-		limit -= limit / moderateDivisor
-	}
 	n := min(max(u.charged, SmallMessageBytes), u.length-u.charged)
-	if !u.memory.uploads.TryAddWithin(int64(n), limit) {
+	if !u.charge(n, u.limit()) {
 		return 0
 	}
-	u.charged += n
 	return n
+}
+
+// ChargeWhole charges the whole request in place of its pieces, which saves joining them. It reports false unless little
+// of the budget is in use, so that clients that send nothing cannot fill it.
+func (u *Upload) ChargeWhole() bool { return u.charge(u.length, u.limit()/wholeDivisor) }
+
+func (u *Upload) limit() int64 {
+	limit := u.memory.uploads.Limit()
+	if u.memory.Requests.contended(0) {
+		return limit / contendedDivisor
+	}
+	if u.length > maxModerateBytes {
+		return limit - limit/moderateDivisor
+	}
+	return limit
+}
+
+func (u *Upload) charge(n int, limit int64) bool {
+	if !u.memory.uploads.TryAddWithin(int64(n), limit) {
+		return false
+	}
+	u.charged += n
+	return true
 }
 
 // Release returns the memory of all pieces.

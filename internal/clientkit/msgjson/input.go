@@ -7,12 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
@@ -50,52 +51,6 @@ type Message struct {
 	Ignored []string
 }
 
-// skipped is a JSON value that is not looked at.
-type skipped struct{}
-
-func (*skipped) UnmarshalJSON([]byte) error { return nil }
-
-// Decode reads a NewMessage from the text of one JSON object. The result does not refer to text.
-func Decode(text []byte) (m Message, err error) {
-	var in struct {
-		NewMessage
-		exportMarks
-	}
-	var fields map[string]skipped
-	if err = json.Unmarshal(text, &fields); err == nil {
-		err = json.Unmarshal(text, &in)
-	}
-	switch wrongType := (*json.UnmarshalTypeError)(nil); {
-	case errors.As(err, &wrongType):
-		return m, fmt.Errorf("expected one JSON object per message, found a JSON %s", wrongType.Value)
-	case err != nil:
-		return m, fmt.Errorf("expected one JSON object per message: %w", err)
-	case !ValidUnicode(text):
-		return m, ErrInvalidUnicode
-	}
-	if name := repeatedField(text); name != "" {
-		return m, fmt.Errorf("has the field %.64q twice: keep one", name)
-	}
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		switch {
-		case isOneOf(name, inputFields...):
-		case isOneOf(name, outputFields...):
-			m.Ignored = append(m.Ignored, name)
-		case in.lacksValue():
-			return m, fmt.Errorf("%w, and %w", ErrNoValue, unknownField(name))
-		default:
-			return m, unknownField(name)
-		}
-	}
-	if err := cmp.Or(in.check(), m.fill(&in.NewMessage)); err != nil {
-		return m, err
-	}
-	if absent(in.DelayMs) && absent(in.DueAt) {
-		err = m.checkDelayHeaders(&in.exportMarks)
-	}
-	return m, err
-}
-
 // checkDelayHeaders deals with the headers that seem to delay a message whose fields do not.
 func (m *Message) checkDelayHeaders(export *exportMarks) (err error) {
 	for _, h := range m.Properties.Headers {
@@ -105,7 +60,7 @@ func (m *Message) checkDelayHeaders(export *exportMarks) (err error) {
 			return fmt.Errorf(`the header %.64q delays only Kafka's records: give the message a "delay_ms"`, h.Name)
 		case h.Name == batch.DelayHeader && string(textOf(export.Reason)) == deadletter.ReasonUndecided.String():
 			// Any other exported message has served the delay of its header.
-			m.Delay, err = delay(strconv.AppendQuote(nil, string(h.Value)))
+			m.Delay, err = delay(quote(string(h.Value)))
 		}
 	}
 	return err
@@ -134,23 +89,6 @@ func (e *exportMarks) check() error {
 func (in *NewMessage) lacksValue() bool {
 	isNull, _ := flag("null_value", in.NullValue)
 	return in.Value == nil && absent(in.ValueBase64) && !isNull
-}
-
-// repeatedField returns an input field that a valid object has twice, in any case, or "".
-func repeatedField(text []byte) string {
-	var seen []string
-	d := json.NewDecoder(bytes.NewReader(text))
-	_, err := d.Token()
-	for err == nil && d.More() {
-		token, _ := d.Token()
-		if name, _ := token.(string); isOneOf(name, seen...) {
-			return name
-		} else if isOneOf(name, inputFields...) {
-			seen = append(seen, name)
-		}
-		err = d.Decode(new(skipped))
-	}
-	return ""
 }
 
 // ErrNoValue refuses a message that does not say what its value is. That is more likely a mistake than an empty message.
@@ -209,8 +147,20 @@ func (m *Message) fill(in *NewMessage) (err error) {
 	return m.fillHeaders(in.Headers)
 }
 
-func isOneOf(name string, names ...string) bool {
-	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+func isOneOf(name string, names ...string) bool { return spellingIn(names, name) != "" }
+
+// spellingIn returns the element of names that equals name in any case, or "".
+func spellingIn(names []string, name string) string {
+	if i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) }); i >= 0 {
+		return names[i]
+	}
+	return ""
+}
+
+// quote returns a JSON string, in which U+FFFD replaces invalid UTF-8.
+func quote(text string) json.RawMessage {
+	quoted, _ := jsontext.AppendQuote(nil, text)
+	return quoted
 }
 
 // The functions below take valid JSON, or nil for a missing field.
@@ -222,16 +172,17 @@ func textOf(v json.RawMessage) []byte {
 	switch {
 	case absent(v):
 		return nil
+	case v[0] == '{' || v[0] == '[':
+		compact := jsontext.Value(v).Clone()
+		_ = compact.Compact()
+		return compact
 	case v[0] != '"':
-		var b bytes.Buffer
-		_ = json.Compact(&b, v)
-		return b.Bytes()
+		return v
 	case bytes.IndexByte(v, '\\') < 0:
 		return v[1 : len(v)-1]
 	}
-	var s string
-	_ = json.Unmarshal(v, &s)
-	return []byte(s)
+	text, _ := jsontext.AppendUnquote(nil, v)
+	return text
 }
 
 func scalar(name string, v json.RawMessage) (string, error) {
@@ -262,14 +213,14 @@ func textOrBinary(name string, text, encoded json.RawMessage) ([]byte, error) {
 	case encoded[0] != '"':
 		return nil, fmt.Errorf("%q is not a string", name+"_base64")
 	}
-	s := string(textOf(encoded))
-	b, err := base64.StdEncoding.DecodeString(s)
+	s := textOf(encoded)
+	b, err := base64.StdEncoding.AppendDecode([]byte{}, s) // nil would be a null header
 	if err == nil {
 		return b, nil
 	}
 	// Strict, or most text that was truncated or never encoded would pass.
 	for _, other := range []*base64.Encoding{base64.URLEncoding, base64.RawStdEncoding, base64.RawURLEncoding} {
-		if b, err := other.Strict().DecodeString(s); err == nil {
+		if b, err := other.Strict().AppendDecode(b[:0], s); err == nil {
 			return b, nil
 		}
 	}

@@ -27,7 +27,7 @@ func adviseOnNames(schemas huma.Registry) huma.Transformer {
 			_, name, _ := strings.Cut(e.Location, ".")
 			switch {
 			case e.Message != unknownParameter && e.Message != validation.MsgUnexpectedProperty:
-			case strings.HasSuffix(op.Path, "/messages") && op.RequestBody != nil && duetime.MeansDelay(name):
+			case strings.Contains(op.Path, "/messages") && op.RequestBody != nil && duetime.MeansDelay(name):
 				e.Message += ": " + msgjson.DelayAdvice
 			case e.Message == unknownParameter:
 				e.Message += ": " + msgjson.Advice(name, queryNames(op))

@@ -147,6 +147,8 @@ func (a *API) addRoutes() {
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 
 	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", a.publish)
+	handle(a, "POST "+topic+"/messages/raw", "publish-raw", needs(access.Publish),
+		"Publish the body as one message and wait until it is stored", a.publishRaw)
 	handle(a, "POST "+topic+"/cancel", "cancel", cancels,
 		"Keep every consumer group from starting a message", connected(a, cancelMessage))
 	handle(a, "GET "+topic+"/messages", "list-messages", needs(access.Read),

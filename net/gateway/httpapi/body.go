@@ -2,8 +2,11 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"io"
 	"net/http"
+	"reflect"
 	"strconv"
 	"strings"
 
@@ -17,25 +20,120 @@ const (
 	maxFieldErrors = 10
 )
 
-// checkBody buffers the body of r and refuses one that is too costly to decode, or ambiguous. An operation that
-// takes no body refuses any, or a caller who put dry_run there by mistake would get the real thing.
-func checkBody(r *http.Request, takesBody bool) (values int, refusal *huma.ErrorModel) {
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
-	values = countValues(body)
-	switch text := string(bytes.TrimSpace(body[:min(len(body), 64)])); {
+// bodyForm is what an operation takes as its body.
+type bodyForm int
+
+const (
+	noBody bodyForm = iota
+	jsonBody
+	// publishBody is JSON for parsePublication.
+	publishBody
+	// rawBody is any bytes.
+	rawBody
+)
+
+// bodyFormOf returns the form for an operation's type of input.
+func bodyFormOf[In any]() bodyForm {
+	switch any(new(In)).(type) {
+	case *publishInput:
+		return publishBody
+	case *rawPublishInput:
+		return rawBody
+	}
+	if _, ok := reflect.TypeFor[In]().FieldByName("Body"); ok {
+		return jsonBody
+	}
+	return noBody
+}
+
+// description returns what huma cannot derive from the type of input, or nil.
+func (f bodyForm) description() *huma.RequestBody {
+	if f != rawBody {
+		return nil
+	}
+	return &huma.RequestBody{
+		Description: "The message's value, which may be empty. Any content type will do, except multipart/form-data.",
+		Content: map[string]*huma.MediaType{
+			"application/octet-stream": {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}},
+		},
+	}
+}
+
+// requestBody is the body of one request.
+type requestBody struct {
+	form bodyForm
+	// bytes is nil until the body is read.
+	bytes []byte
+	// publication is set if parsePublication has decoded the body.
+	publication *publication
+}
+
+// read reads up to maxBodyBytes of r's body, unless that has been done.
+func (b *requestBody) read(r *http.Request) (err error) {
+	switch {
+	case b.bytes != nil:
+	case r.ContentLength >= 0:
+		b.bytes = make([]byte, min(r.ContentLength, maxBodyBytes))
+		_, err = io.ReadFull(r.Body, b.bytes)
+	default:
+		b.bytes, err = io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
+	}
+	return err
+}
+
+// check reads the body, counts its JSON values, and refuses one that is too costly to decode. An operation that takes
+// no body refuses any, or a caller who put dry_run there by mistake would get the real thing.
+func (b *requestBody) check(r *http.Request) (values int, refusal *huma.ErrorModel) {
+	err := b.read(r)
+	if b.form != rawBody {
+		values = countValues(b.bytes)
+	}
+	switch start := bytes.TrimSpace(b.bytes[:min(len(b.bytes), 64)]); {
 	case err != nil:
 		return 0, unreadableBody(err)
-	case !takesBody && text != "" && text != "{}":
+	case b.form == noBody && len(start) > 0 && string(start) != "{}":
 		return 0, problem(http.StatusBadRequest, "this operation takes no body: give its options as query parameters")
-	case len(body) == maxBodyBytes:
+	case len(b.bytes) == maxBodyBytes:
 		return 0, problem(http.StatusRequestEntityTooLarge,
 			"the body reaches the limit of %d bytes: send less, or use the client port", maxBodyBytes)
 	case values > maxBodyValues:
 		return 0, problem(http.StatusRequestEntityTooLarge,
 			"the body exceeds the limit of %d JSON values: send fewer messages or headers", maxBodyValues)
 	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	return values, checkChange(r, body)
+	return values, nil
+}
+
+// decode refuses an ambiguous request. It leaves in r.Body what huma has yet to decode.
+func (b *requestBody) decode(r *http.Request) *huma.ErrorModel {
+	r.Body = http.NoBody
+	switch b.form {
+	case rawBody:
+		return cmp.Or(checkRawHeaders(r.Header), checkChangeQuery(r.URL))
+	case publishBody:
+		if b.publication = parsePublication(r.Header.Get("Content-Type"), b.bytes); b.publication != nil {
+			return checkChangeQuery(r.URL)
+		}
+	case noBody, jsonBody:
+	}
+	if len(b.bytes) > 0 {
+		// Some clients give the character set as the encoding, so a body that is JSON all the same passes.
+		if refusal := checkEncoding(r.Header); refusal != nil && !json.Valid(b.bytes) {
+			return refusal
+		}
+		r.Body = io.NopCloser(bytes.NewReader(b.bytes))
+	}
+	return checkChange(r, b.bytes)
+}
+
+// checkEncoding refuses a compressed body, whose size in memory cannot be known in advance.
+func checkEncoding(header http.Header) *huma.ErrorModel {
+	for _, encoding := range header.Values("Content-Encoding") {
+		if encoding != "" && !strings.EqualFold(encoding, "identity") {
+			return problem(http.StatusUnsupportedMediaType,
+				"the Content-Encoding %.64q is not supported: send the body uncompressed, without that header", encoding)
+		}
+	}
+	return nil
 }
 
 func unreadableBody(err error) *huma.ErrorModel {
@@ -44,18 +142,33 @@ func unreadableBody(err error) *huma.ErrorModel {
 
 // countValues returns an upper bound on the array elements and object members in JSON text.
 func countValues(text []byte) (n int) {
-	inString := false
 	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == '\\':
-			i++
-		case c == '"':
-			inString = !inString
-		case !inString && (c == ',' || c == '[' || c == '{'):
+		switch text[i] {
+		case '"':
+			i = endOfString(text, i)
+		case ',', '[', '{':
 			n++
 		}
 	}
 	return n
+}
+
+// endOfString returns the index of the quote that closes the one at start, or len(text).
+func endOfString(text []byte, start int) int {
+	for end := start; ; {
+		n := bytes.IndexByte(text[end+1:], '"')
+		if n < 0 {
+			return len(text)
+		}
+		end += n + 1
+		backslashes := 0
+		for text[end-backslashes-1] == '\\' {
+			backslashes++
+		}
+		if backslashes%2 == 0 {
+			return end
+		}
+	}
 }
 
 // trimErrors is a huma.Transformer that keeps a validation error from echoing the request.

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"context"
 	"net/http"
-	"reflect"
 	"strings"
 	"time"
 
@@ -19,7 +18,7 @@ type response[T any] struct{ Body T }
 // handle registers an operation. The rule is checked before the request is parsed.
 func handle[In, Out any](a *API, pattern, id string, grant rule, summary string, h func(context.Context, *In) (Out, error)) {
 	method, path, _ := strings.Cut(pattern, " ")
-	_, takesBody := reflect.TypeFor[In]().FieldByName("Body")
+	form := bodyFormOf[In]()
 	admit := func(ctx huma.Context, next func(huma.Context)) {
 		r, w := humago.Unwrap(ctx)
 		if need, ok := grant(ctx.Param("topic"), ctx.Param("group")); ok {
@@ -28,7 +27,7 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 				return
 			}
 		}
-		held := &charges{memory: a.opts.Memory, user: callerOf(r.Context()).User()}
+		held := &charges{memory: a.opts.Memory, user: callerOf(r.Context()).User(), body: requestBody{form: form}}
 		defer held.release()
 		if err := held.reserve(r, id); err != nil {
 			writeProblem(w, problemOf(err))
@@ -37,7 +36,7 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 		if held.request > 0 && !held.hasWholeBody { // the wait for memory does not count against the upload
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		}
-		values, refusal := checkBody(r, takesBody)
+		values, refusal := held.body.check(r)
 		if refusal != nil {
 			writeProblem(w, refusal)
 			return
@@ -46,13 +45,17 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 			writeProblem(w, problemOf(err))
 			return
 		}
+		if refusal := held.body.decode(r); refusal != nil {
+			writeProblem(w, refusal)
+			return
+		}
 		next(huma.WithValue(ctx, chargesKey{}, held))
 		if held.onWritten != nil {
 			held.onWritten()
 		}
 	}
 	op := huma.Operation{
-		OperationID: id, Method: method, Path: path, Summary: summary,
+		OperationID: id, Method: method, Path: path, Summary: summary, RequestBody: form.description(),
 		MaxBodyBytes: maxBodyBytes, RejectUnknownQueryParameters: true, Middlewares: huma.Middlewares{admit},
 	}
 	huma.Register(a.spec, op, func(ctx context.Context, in *In) (*response[Out], error) {

@@ -17,6 +17,8 @@ const (
 	// bodyCopies and responseCopies are how often the bytes exist while JSON is decoded and encoded.
 	bodyCopies     = 6
 	responseCopies = 4
+	// rawCopies is how often those of a raw body do, while its pieces are joined.
+	rawCopies = 2
 	// valueBytes is what decoding and validating one JSON value takes.
 	valueBytes = 256
 	// smallBody is the size up to which the limit on requests bounds the memory well enough. It covers ACKs.
@@ -31,6 +33,7 @@ type charges struct {
 	memory            *gateway.Memory
 	user              string
 	request, response int
+	body              requestBody
 	// hasWholeBody is set if reserve has read the body to its end.
 	hasWholeBody bool
 	// onWritten, if set, is called once the response is written.
@@ -47,7 +50,7 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 	if length > gateway.SmallMessageBytes {
 		upload := c.memory.NewUpload(length)
 		defer upload.Release()
-		received, whole, err := bufferBody(r, &upload)
+		received, whole, err := c.receiveBody(r, &upload)
 		if err != nil {
 			return unreadableBody(err)
 		}
@@ -57,7 +60,7 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	if n := bodyCost(length); n > 0 {
+	if n := c.body.form.cost(length); n > 0 {
 		if err := c.memory.Requests.Wait(ctx, c.user, n); err != nil {
 			return err
 		}
@@ -109,9 +112,14 @@ func (c *charges) readPage(ctx context.Context, read func(pageBytes int) (size i
 }
 
 // reserveValues waits for the memory that the JSON values of a small body take. bodyCost leaves that out, because the
-// worst case would keep every small publish from the reserve.
+// worst case would keep every small publish from the reserve. A large body gives back what its values do not need.
 func (c *charges) reserveValues(ctx context.Context, values int) error {
 	n := values * valueBytes
+	if unused := c.request - bodyCopies*len(c.body.bytes) - n; len(c.body.bytes) > gateway.SmallMessageBytes && unused > 0 {
+		c.memory.Requests.Add(c.user, -unused)
+		c.request -= unused
+		return nil
+	}
 	if c.request == 0 || c.request > bodyCost(gateway.SmallMessageBytes) || n <= c.request {
 		return nil
 	}
@@ -127,6 +135,15 @@ func (c *charges) reserveValues(ctx context.Context, values int) error {
 func (c *charges) release() {
 	c.memory.Requests.Add(c.user, -c.request)
 	c.memory.Responses.Add(c.user, -c.response)
+}
+
+// receiveBody reads a large body at once if its length is known and there is plenty of memory, and otherwise in pieces.
+func (c *charges) receiveBody(r *http.Request, upload *gateway.Upload) (received int, whole bool, err error) {
+	if r.ContentLength < 0 || !upload.ChargeWhole() {
+		return bufferBody(r, upload)
+	}
+	err = c.body.read(r)
+	return len(c.body.bytes), true, err
 }
 
 // bufferBody reads as much of r's body as the upload has memory for. r.Body still returns all of it afterwards.
@@ -163,6 +180,14 @@ func maxLength(r *http.Request) int {
 		return len(start)
 	}
 	return maxBodyBytes
+}
+
+// cost returns the memory that a body of this form and length may need.
+func (f bodyForm) cost(length int) int {
+	if f == rawBody && length > smallBody {
+		return rawCopies * length
+	}
+	return bodyCost(length)
 }
 
 func bodyCost(length int) int {

@@ -94,3 +94,23 @@ func TestCharges_AChunkedBodyIsChargedByItsLength(t *testing.T) {
 		}
 	}
 }
+
+func TestCharges_ALargeBodyKeepsOnlyWhatItNeeds(t *testing.T) {
+	text := `["` + strings.Repeat("x", 1<<20) + `",1]`
+	for form, want := range map[bodyForm]int{rawBody: rawCopies * len(text), jsonBody: bodyCopies*len(text) + 2*valueBytes} {
+		for _, length := range []int{len(text), -1} {
+			pool := budget.NewPool(1<<30, nil)
+			r := &http.Request{ContentLength: int64(length), Body: io.NopCloser(strings.NewReader(text))}
+			held := charges{memory: gateway.NewMemory(pool, budget.Fixed), body: requestBody{form: form}}
+			err := held.reserve(r, "publish")
+			values, refusal := held.body.check(r)
+			err = errors.Join(err, held.reserveValues(t.Context(), values))
+			if err != nil || refusal != nil || string(held.body.bytes) != text || pool.Used() != int64(want) {
+				t.Errorf("form %d, length %d: %d bytes are charged, want %d: %v, %v", form, length, pool.Used(), want, err, refusal)
+			}
+			if held.release(); pool.Used() != 0 {
+				t.Errorf("%d bytes are still charged", pool.Used())
+			}
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"slices"
 
@@ -30,11 +31,17 @@ type publishRequest struct {
 	Partition *uint16      `json:"partition,omitempty" maximum:"65534"`
 }
 
-type publishInput struct {
+// PublishTarget is the input that both forms of a publish have.
+type PublishTarget struct {
 	TopicPath
 	DedupMs int  `query:"dedup_ms" minimum:"1000" maximum:"604800000"`
 	Murmur2 bool `query:"murmur2" doc:"Choose each key's partition as Kafka's Java client does"`
-	Body    publishRequest
+}
+
+type publishInput struct {
+	PublishTarget
+	// Body is nil if parsePublication has decoded it.
+	Body *publishRequest
 }
 
 type publishResult struct {
@@ -42,37 +49,53 @@ type publishResult struct {
 	Warnings []string   `json:"warnings,omitempty" doc:"About fields that were ignored; the messages are stored all the same"`
 }
 
-// records converts every message before any is sent, so that an invalid one stores nothing. It warns once about each ignored field.
-func (in *publishInput) records() (records []client.Record, warnings []string, err error) {
-	var warned []string
-	for i, text := range in.Body.Messages {
+// decode converts a request that parsePublication has left to huma.
+func (in *publishRequest) decode() (*publication, error) {
+	if in == nil {
+		return nil, problem(http.StatusBadRequest, "request body is required")
+	}
+	out := &publication{partition: in.Partition}
+	for i, text := range in.Messages {
 		m, err := msgjson.Decode(text.RawMessage)
 		if err == nil {
 			err = m.Validate()
 		}
 		if errors.Is(err, msgjson.ErrNoValue) {
-			return nil, nil, invalid("message %d %v", i+1, err)
+			return nil, invalid("message %d %v", i+1, err)
 		} else if err != nil {
-			return nil, nil, invalid("message %d: %v", i+1, err)
+			return nil, invalid("message %d: %v", i+1, err)
 		}
+		out.messages = append(out.messages, m)
+	}
+	return out, nil
+}
+
+// records returns what to store. It warns once about each ignored field.
+func (p *publication) records() (records []client.Record, warnings []string) {
+	var warned []string
+	records = make([]client.Record, len(p.messages))
+	for i, m := range p.messages {
 		for _, name := range m.Ignored {
 			if len(warned) < maxWarnings && !slices.Contains(warned, name) {
 				warned = append(warned, name)
 				warnings = append(warnings, fmt.Sprintf("message %d: the field %q of an export is ignored", i+1, name))
 			}
 		}
-		records = append(records, m.Record)
+		records[i] = m.Record
 	}
-	return records, warnings, nil
+	return records, warnings
 }
 
 func (a *API) publish(ctx context.Context, in *publishInput) (result publishResult, err error) {
-	records, warnings, err := in.records()
-	if err != nil {
-		return result, err
+	request := chargesOf(ctx).body.publication
+	if request == nil {
+		if request, err = in.Body.decode(); err != nil {
+			return result, err
+		}
 	}
+	records, warnings := request.records()
 	result.Warnings = warnings
-	opts := storeOptions{Partition: in.Body.Partition, Murmur2: in.Murmur2, DedupMs: in.DedupMs}
+	opts := storeOptions{Partition: request.partition, Murmur2: in.Murmur2, DedupMs: in.DedupMs}
 	result.Messages, err = a.store(ctx, in.Topic, records, opts)
 	return result, err
 }

@@ -1,8 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
-	"encoding/json"
 	"net/http"
 	"net/url"
 	"path"
@@ -18,7 +16,7 @@ import (
 // select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
 
 // switches are the query parameters that mean true without a value.
-var switches = []string{"all_groups", "dry_run", "murmur2", "only_this_group"}
+var switches = []string{"all_groups", "dry_run", "empty_key", "murmur2", "null_value", "only_this_group"}
 
 // checkChange refuses a request that changes something if its parameters are ambiguous.
 func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
@@ -45,6 +43,9 @@ func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
 // checkChangeQuery also rewrites the query, so that every parser reads what was checked.
 func checkChangeQuery(u *url.URL) *huma.ErrorModel {
 	const status = http.StatusUnprocessableEntity
+	if u.RawQuery == "" {
+		return nil
+	}
 	query := url.Values{}
 	for pair := range strings.FieldsFuncSeq(u.RawQuery, func(c rune) bool { return c == '&' }) {
 		name, value, assigned := strings.Cut(pair, "=")
@@ -70,15 +71,13 @@ func checkChangeQuery(u *url.URL) *huma.ErrorModel {
 // ignores case. It leaves invalid JSON to the decoder.
 func checkFields(object []byte, neverNull []string, nested ...string) *huma.ErrorModel {
 	const status = http.StatusUnprocessableEntity
-	in := json.NewDecoder(bytes.NewReader(object))
-	if start, _ := in.Token(); start != json.Delim('{') {
+	if len(object) == 0 {
 		return nil
 	}
-	for seen := map[string]bool{}; in.More(); {
-		token, _ := in.Token()
-		name, ok := token.(string)
-		var value json.RawMessage
-		if !ok || in.Decode(&value) != nil {
+	in, seen := msgjson.NewLenientParser(object), map[string]bool{}
+	for name := range in.Members() {
+		value := in.Value()
+		if value == nil {
 			return nil
 		}
 		switch name = strings.ToLower(name); {

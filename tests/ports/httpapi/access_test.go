@@ -58,6 +58,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"POST topics/{topic}/purge", `{"dry_run":true}`, admins},
 	{"POST topics/{topic}/partitions/{partition}/purge", `{"before":1}`, admins},
 	{"POST topics/{topic}/messages", `{"messages":[{"value":"x"}]}`, "publisher"},
+	{"POST topics/{topic}/messages/raw", "x", "publisher"},
 	{"POST topics/{topic}/cancel", `{"partition":0,"sequence":2}`, admins},
 	{"GET topics/{topic}/messages", "", readers},
 	{"GET topics/{topic}/partitions/{partition}/messages", "", readers},

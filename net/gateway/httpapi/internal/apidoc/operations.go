@@ -67,6 +67,8 @@ var usages = map[string]usage{
 
 	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +
 		"After a status of 503 or 504, some may be stored. Without `dedup_ms`, a repeated request stores them again."},
+	"publish-raw": {tagMessages, "Needs `publish` on the topic. The other fields of the message are query parameters. " +
+		"After a status of 503 or 504, it may be stored. Without `dedup_ms`, a repeated request stores it again."},
 	"cancel": {tagMessages, "Needs `publish` on the topic, or `admin` without `id`. Cancelling twice succeeds. " +
 		"The status is 409 if a consumer has the message, or every group has finished it. The message is not erased."},
 	"list-messages": {tagMessages, needsConsume + " A search is bounded: repeat it with `before` to go further back."},
@@ -139,8 +141,21 @@ var parameters = map[string]object{
 	"delete-kafka-offsets group": kafkaGroupID,
 	"reset-kafka-group group":    kafkaGroupID,
 
-	"publish dedup_ms": doc("Store each `id` once, and hold it until this long after its message is due. " +
+	"query dedup_ms": doc("Store each `id` once, and hold it until this long after its message is due. " +
 		"Each message then needs an `id` and has at most 1 MiB. After any error, the request can be repeated"),
+
+	"publish-raw key": doc(fmt.Sprintf("The key, which chooses the partition: up to %d bytes", protocol.MaxKeyLen)).
+		example("order-7"),
+	"publish-raw key_base64":  base64.doc("A binary key, instead of `key`"),
+	"publish-raw headers":     doc("The headers as JSON, in a form of `NewMessage`").example(`{"trace":"7f"}`),
+	"publish-raw tag":         tagField,
+	"publish-raw id":          idField,
+	"publish-raw produced_at": producedAtField,
+	"publish-raw delay_ms":    delayField,
+	"publish-raw due_at":      dueAtField,
+	"publish-raw null_value":  doc("The value is null. The body must be empty"),
+	"publish-raw empty_key":   doc("The key is empty, not absent"),
+	"publish-raw partition":   doc("Default: by key, or in turn for messages without one"),
 
 	"list-connections contains": doc("Only connections whose address, name or user contains this text"),
 	"find key":                  doc("The key to find").example("order-7"),
@@ -174,7 +189,8 @@ var refusals = []refusal{
 	{http.StatusConflict, operation.namesResource, "The request conflicts with the current state: the topic or group " +
 		"exists with other settings, a receipt has expired, or the cluster or a client lacks a feature."},
 	{http.StatusRequestEntityTooLarge, operation.takesBody, "The body has 4 MiB or more, or over 50,000 JSON values."},
-	{http.StatusUnsupportedMediaType, operation.takesBody, "The Content-Type is not application/json."},
+	{http.StatusUnsupportedMediaType, operation.takesBody,
+		"The operation does not take this Content-Type, or the body is compressed."},
 	{http.StatusUnprocessableEntity, nil, "A parameter or a field is unknown or invalid, or in a change " +
 		"empty or repeated. Nothing was changed."},
 	{http.StatusTooManyRequests, nil, "A quota or a rate limit is exceeded."},
@@ -244,6 +260,9 @@ func describeOperations(document object) (mismatches []string) {
 		}
 		if name, ok := patches[op.id()]; ok {
 			op.at("requestBody", "content", "application/json")["schema"] = ref(name)
+		}
+		if op.id() == "publish" { // to huma it is optional, because most bodies are decoded before huma runs
+			op.at("requestBody")["required"] = true
 		}
 		list, _ := op.object["parameters"].([]any)
 		for _, p := range list {

@@ -20,6 +20,17 @@ var (
 	anyJSON = ref("JSONValue")
 	// shortText is a tag or an id.
 	shortText = anyOf(typed("string").with("maxLength", batch.MaxTagLen), typed("number"))
+	anyTime   = anyOf(typed("string"), typed("number"))
+)
+
+// Fields of a new message, which a raw publish has as parameters.
+var (
+	tagField        = doc(fmt.Sprintf("A tag of up to %d bytes, for the filters of groups", batch.MaxTagLen))
+	idField         = doc("An id of up to 255 bytes, by which the message can be found, and for `dedup_ms`")
+	producedAtField = doc("The publisher's time: RFC 3339, or Unix seconds (10 digits) or milliseconds (13 digits)")
+	dueAtField      = doc("Instead of `delay_ms`: when consumer groups get the message, in the forms of `produced_at`")
+	delayField      = typed("number").between(0, protocol.MaxDelayMs).
+			doc("Consumer groups get the message this long after it is stored; up to 40 days")
 )
 
 func traceStates() (names []any) {
@@ -64,16 +75,13 @@ var messageTypes = map[string]goType{
 		"value_base64": base64.and(typed("string")).doc("A binary value, instead of `value`"),
 		"headers": headerForms().doc("Up to 1,024 headers and 64 KiB, including tag and id: " +
 			"an object, a list of [name, value] pairs, or a list of objects"),
-		"tag": shortText.doc(fmt.Sprintf("A tag of up to %d bytes, for the filters of groups", batch.MaxTagLen)),
-		"id":  shortText.doc("An id of up to 255 bytes, by which the message can be found, and for `dedup_ms`"),
-		"produced_at": anyOf(typed("string"), typed("number")).
-			doc("The publisher's time: RFC 3339, or Unix seconds (10 digits) or milliseconds (13 digits)"),
-		"delay_ms": typed("number").between(0, protocol.MaxDelayMs).
-			doc("Consumer groups get the message this long after it is stored; up to 40 days"),
-		"due_at": anyOf(typed("string"), typed("number")).
-			doc("Instead of `delay_ms`: when consumer groups get the message, in the forms of `produced_at`"),
-		"null_value": typed("boolean").doc("The value is null, not empty"),
-		"empty_key":  typed("boolean").doc("The key is empty, not absent"),
+		"tag":         shortText.and(tagField),
+		"id":          shortText.and(idField),
+		"produced_at": anyTime.and(producedAtField),
+		"delay_ms":    delayField,
+		"due_at":      anyTime.and(dueAtField),
+		"null_value":  typed("boolean").doc("The value is null, not empty"),
+		"empty_key":   typed("boolean").doc("The key is empty, not absent"),
 	}},
 	"httpapi.publishResult": {"The messages are stored with the topic's durability", fields{
 		"messages": doc("Where each message is stored, in the order of the request"),
