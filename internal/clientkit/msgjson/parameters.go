@@ -49,7 +49,8 @@ func (p *Parameters) Message(value []byte) (m Message, err error) {
 	}
 	if p.Headers != "" {
 		headers := NewParser([]byte(p.Headers))
-		if in.Headers = headers.Value(); !headers.End() {
+		in.Headers = headers.Value()
+		if !headers.End() {
 			return m, fmt.Errorf(`"headers" is %.64q, which is not valid JSON: %s`, p.Headers, headerForms)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 )
 
 const (
@@ -72,13 +73,22 @@ type requestBody struct {
 func (b *requestBody) read(r *http.Request) (err error) {
 	switch {
 	case b.bytes != nil:
-	case r.ContentLength >= 0:
-		b.bytes = make([]byte, min(r.ContentLength, maxBodyBytes))
+	case r.ContentLength == 0:
+		b.bytes = []byte{}
+	case r.ContentLength > 0:
+		b.bytes = byteslice.Get(int(min(r.ContentLength, maxBodyBytes)))
 		_, err = io.ReadFull(r.Body, b.bytes)
 	default:
 		b.bytes, err = io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
 	}
 	return err
+}
+
+// recycle lets a later request use the body's memory, which saves much garbage collection. Nothing may refer to it any
+// longer, as the records of a publish that has failed still can.
+func (b *requestBody) recycle() {
+	byteslice.Put(b.bytes)
+	b.bytes, b.publication = nil, nil
 }
 
 // check reads the body, counts its JSON values, and refuses one that is too costly to decode. An operation that takes
@@ -110,7 +120,8 @@ func (b *requestBody) decode(r *http.Request) *huma.ErrorModel {
 	case rawBody:
 		return cmp.Or(checkRawHeaders(r.Header), checkChangeQuery(r.URL))
 	case publishBody:
-		if b.publication = parsePublication(r.Header.Get("Content-Type"), b.bytes); b.publication != nil {
+		b.publication = parsePublication(r.Header.Get("Content-Type"), b.bytes)
+		if b.publication != nil {
 			return checkChangeQuery(r.URL)
 		}
 	case noBody, jsonBody:

@@ -108,7 +108,8 @@ func TestCharges_ALargeBodyKeepsOnlyWhatItNeeds(t *testing.T) {
 			if err != nil || refusal != nil || string(held.body.bytes) != text || pool.Used() != int64(want) {
 				t.Errorf("form %d, length %d: %d bytes are charged, want %d: %v, %v", form, length, pool.Used(), want, err, refusal)
 			}
-			if held.release(); pool.Used() != 0 {
+			held.release()
+			if pool.Used() != 0 {
 				t.Errorf("%d bytes are still charged", pool.Used())
 			}
 		}

@@ -94,8 +94,18 @@ func (a *API) publish(ctx context.Context, in *publishInput) (result publishResu
 		}
 	}
 	records, warnings := request.records()
+	result, err = a.storeBody(ctx, &in.PublishTarget, request.partition, records)
 	result.Warnings = warnings
-	opts := storeOptions{Partition: request.partition, Murmur2: in.Murmur2, DedupMs: in.DedupMs}
-	result.Messages, err = a.store(ctx, in.Topic, records, opts)
+	return result, err
+}
+
+// storeBody stores records that refer to the request's body.
+func (a *API) storeBody(ctx context.Context, to *PublishTarget, partition *uint16, records []client.Record,
+) (result publishResult, err error) {
+	opts := storeOptions{Partition: partition, Murmur2: to.Murmur2, DedupMs: to.DedupMs}
+	result.Messages, err = a.store(ctx, to.Topic, records, opts)
+	if err == nil {
+		chargesOf(ctx).body.recycle()
+	}
 	return result, err
 }

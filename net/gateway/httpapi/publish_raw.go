@@ -34,12 +34,11 @@ func (a *API) publishRaw(ctx context.Context, in *rawPublishInput) (result publi
 	if err != nil {
 		return result, invalid("%v", err)
 	}
-	opts := storeOptions{Murmur2: in.Murmur2, DedupMs: in.DedupMs}
+	var partition *uint16
 	if in.hasPartition {
-		opts.Partition = &in.Partition
+		partition = &in.Partition
 	}
-	result.Messages, err = a.store(ctx, in.Topic, []client.Record{m.Record}, opts)
-	return result, err
+	return a.storeBody(ctx, &in.PublishTarget, partition, []client.Record{m.Record})
 }
 
 // checkRawHeaders refuses a request whose body is not what its sender means to publish, or whose sender is a page of

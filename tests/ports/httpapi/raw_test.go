@@ -121,3 +121,23 @@ func TestRaw_RefusesMistakesAndOtherSitesAndStoresNothing(t *testing.T) {
 	}
 	api.with("Sec-Fetch-Site", "same-origin").ok(publishRaw, "v", "messages.0.sequence=1")
 }
+
+func TestRaw_ConcurrentBodiesDoNotMix(t *testing.T) {
+	t.Parallel()
+	api := startWithTopic(t, 1)
+	for sender := range 8 {
+		t.Run(fmt.Sprint(sender), func(t *testing.T) {
+			t.Parallel()
+			api := api
+			api.t = t
+			for i := range 10 {
+				value := strings.Repeat(fmt.Sprintf("%d.%d ", sender, i), 20_000+1000*i)
+				sequence := api.ok(publishRaw, value).get("messages.0.sequence")
+				page := api.ok("GET topics/t/partitions/0/messages?limit=1&from="+sequence, "")
+				if got := page.get("messages.0.value"); got != value {
+					t.Errorf("%.20q came back as %.20q of %d bytes", value, got, len(got))
+				}
+			}
+		})
+	}
+}
