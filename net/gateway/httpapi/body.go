@@ -27,6 +27,8 @@ type bodyForm int
 const (
 	noBody bodyForm = iota
 	jsonBody
+	// receiveBody is JSON too, but an empty object may have any content type, as from curl -d '{}'.
+	receiveBody
 	// publishBody is JSON for parsePublication.
 	publishBody
 	// rawBody is any bytes.
@@ -36,6 +38,8 @@ const (
 // bodyFormOf returns the form for an operation's type of input.
 func bodyFormOf[In any]() bodyForm {
 	switch any(new(In)).(type) {
+	case *receiveInput:
+		return receiveBody
 	case *publishInput:
 		return publishBody
 	case *rawPublishInput:
@@ -98,10 +102,10 @@ func (b *requestBody) check(r *http.Request) (values int, refusal *huma.ErrorMod
 	if b.form != rawBody {
 		values = countValues(b.bytes)
 	}
-	switch start := bytes.TrimSpace(b.bytes[:min(len(b.bytes), 64)]); {
+	switch {
 	case err != nil:
 		return 0, unreadableBody(err)
-	case b.form == noBody && len(start) > 0 && string(start) != "{}":
+	case b.form == noBody && !b.saysNothing():
 		return 0, problem(http.StatusBadRequest, "this operation takes no body: give its options as query parameters")
 	case len(b.bytes) == maxBodyBytes:
 		return 0, problem(http.StatusRequestEntityTooLarge,
@@ -111,6 +115,12 @@ func (b *requestBody) check(r *http.Request) (values int, refusal *huma.ErrorMod
 			"the body exceeds the limit of %d JSON values: send fewer messages or headers", maxBodyValues)
 	}
 	return values, nil
+}
+
+// saysNothing reports whether the body is blank or an empty object.
+func (b *requestBody) saysNothing() bool {
+	text := bytes.TrimSpace(b.bytes)
+	return len(text) == 0 || string(text) == "{}"
 }
 
 // decode refuses an ambiguous request. It leaves in r.Body what huma has yet to decode.
@@ -124,7 +134,11 @@ func (b *requestBody) decode(r *http.Request) *huma.ErrorModel {
 		if b.publication != nil {
 			return checkChangeQuery(r.URL)
 		}
-	case noBody, jsonBody:
+	case noBody, receiveBody:
+		if b.saysNothing() {
+			return checkChange(r, nil)
+		}
+	case jsonBody:
 	}
 	if len(b.bytes) > 0 {
 		// Some clients give the character set as the encoding, so a body that is JSON all the same passes.

@@ -50,7 +50,7 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 	if length > gateway.SmallMessageBytes {
 		upload := c.memory.NewUpload(length)
 		defer upload.Release()
-		received, whole, err := c.receiveBody(r, &upload)
+		received, whole, err := c.readLargeBody(r, &upload)
 		if err != nil {
 			return unreadableBody(err)
 		}
@@ -137,8 +137,8 @@ func (c *charges) release() {
 	c.memory.Responses.Add(c.user, -c.response)
 }
 
-// receiveBody reads a large body at once if its length is known and there is plenty of memory, and otherwise in pieces.
-func (c *charges) receiveBody(r *http.Request, upload *gateway.Upload) (received int, whole bool, err error) {
+// readLargeBody reads a large body at once if its length is known and there is plenty of memory, and otherwise in pieces.
+func (c *charges) readLargeBody(r *http.Request, upload *gateway.Upload) (received int, whole bool, err error) {
 	if r.ContentLength < 0 || !upload.ChargeWhole() {
 		return bufferBody(r, upload)
 	}

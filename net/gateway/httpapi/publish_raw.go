@@ -28,11 +28,11 @@ func (in *rawPublishInput) Resolve(ctx huma.Context) []error {
 // publishRaw publishes the body as the value of one message.
 func (a *API) publishRaw(ctx context.Context, in *rawPublishInput) (result publishResult, err error) {
 	m, err := in.Message(chargesOf(ctx).body.bytes)
-	if err == nil {
-		err = m.Validate()
-	}
 	if err != nil {
 		return result, invalid("%v", err)
+	}
+	if err := m.Validate(); err != nil {
+		return result, err
 	}
 	var partition *uint16
 	if in.hasPartition {
