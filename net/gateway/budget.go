@@ -175,6 +175,9 @@ func (b *Budget) wait(ctx context.Context, user string, n int, mayUseReserve boo
 
 // Add takes n bytes even beyond the limit, or returns them if n is negative.
 func (b *Budget) Add(user string, n int) {
+	if n == 0 {
+		return
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.add(user, n)

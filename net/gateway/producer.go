@@ -138,8 +138,11 @@ func (p *producer) send(ctx context.Context, records []client.Record, o *Publish
 		Outcome
 	}
 	reports := make(chan report, len(todo))
-	sending, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
+	sending, stop := ctx, func(error) {}
+	if len(todo) > 1 {
+		sending, stop = context.WithCancelCause(ctx)
+		defer stop(nil)
+	}
 	for _, i := range todo {
 		bytes := sizeOfRecords(records[i : i+1])
 		p.memory.Requests.Add(p.user, bytes) // this request is admitted already; it holds back later ones

@@ -7,6 +7,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -199,9 +200,11 @@ func (a *API) Close() {
 	a.receivers.gateway.Close()
 }
 
+// All responses share these header values, which saves allocations.
+var noStore, noSniff = []string{"no-store"}, []string{"nosniff"}
+
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header()["Cache-Control"], w.Header()["X-Content-Type-Options"] = noStore, noSniff
 	who, refusal := a.opts.Gate.admit(r)
 	if refusal != nil {
 		writeProblem(w, refusal)
@@ -220,7 +223,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, refusal)
 		return
 	}
-	if a.relay.serve(w, r, who) || (a.changesKafkaGroup(r) && a.relay.serveChange(w, r, who)) {
+	isAboutKafka := strings.Contains(r.URL.Path, kafkaGroupsPath) // saves routing every request twice
+	if a.relay.serve(w, r, who) || (isAboutKafka && a.changesKafkaGroup(r) && a.relay.serveChange(w, r, who)) {
 		return
 	}
 	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))

@@ -57,6 +57,7 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 	op := huma.Operation{
 		OperationID: id, Method: method, Path: path, Summary: summary, RequestBody: form.description(),
 		MaxBodyBytes: maxBodyBytes, RejectUnknownQueryParameters: true, Middlewares: huma.Middlewares{admit},
+		BodyReadTimeout: -1, // admit has read the body
 	}
 	huma.Register(a.spec, op, func(ctx context.Context, in *In) (*response[Out], error) {
 		out, err := h(ctx, in)

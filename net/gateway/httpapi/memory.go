@@ -58,6 +58,9 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 			length, c.hasWholeBody = received, true
 		}
 	}
+	if bodyCost(length) == 0 && !readsPages[operation] {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if n := c.body.form.cost(length); n > 0 {
