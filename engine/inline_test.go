@@ -207,3 +207,66 @@ func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 		enginetest.MustClose(t, e)
 	}
 }
+
+func TestLend_OnlyUnawaitedAcksAreLeftToTheShard(t *testing.T) {
+	ackRanges := func(r *enginetest.Reader, m *protocol.Msg) error {
+		_, err := r.Client.Answer(r.T, r.Post(ackRangesOf(m)))
+		return err
+	}
+	for _, c := range []struct {
+		name, settings string
+		interval       time.Duration
+		ack            func(*enginetest.Reader, *protocol.Msg) error
+		want, never    string
+	}{
+		{"ACK_RANGES", `{}`, 0, ackRanges, "unawaited", "inline"},
+		{"ACK", `{}`, 0, (*enginetest.Reader).Ack, "inline", "unawaited"},
+		{"an ordered group", `{"ordered":true}`, 0, ackRanges, "inline", "unawaited"},
+		{"a commit interval", `{}`, time.Microsecond, ackRanges, "inline", "unawaited"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			const batchCount = 32
+			o, _, _ := inlineOptions(t.TempDir())
+			o.Shards, o.CommitInterval = 1, c.interval
+			e := enginetest.MustOpen(t, o)
+			defer enginetest.MustClose(t, e)
+			p := enginetest.NewPeer(t, e)
+			topic := p.Declare("jobs", 1).TopicID
+			if _, err := p.DeclareWithRetry(protocol.Declare{
+				Topic: []byte("jobs"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagSettings,
+				Group: []byte("g"), Settings: []byte(c.settings),
+			}); err != nil {
+				t.Fatal(err)
+			}
+			r := enginetest.NewPeer(t, e).Subscribe("g", topic)
+			// An ACK that follows a publish may be held, and a slow disk has reasons of its own. So this looks for a
+			// series of ACKs without either.
+			streak, unacked := 0, 0
+			repeatUntil(t, "ACKs in a row are written as "+c.want, func() bool {
+				if unacked == 0 {
+					var err error
+					if unacked, err = p.PublishN(topic, 0, batchCount); err != nil {
+						t.Fatal(err)
+					}
+				}
+				m := r.Next()
+				unacked--
+				shard.Hooks(e.Control().Shards[0]).ClearSlowDisk()
+				before := e.ShardStats(0).RoundsByFlushReason
+				if err := c.ack(r, &m); err != nil {
+					t.Fatal(err)
+				}
+				after := e.ShardStats(0).RoundsByFlushReason
+				if after[c.want] > before[c.want] {
+					streak++
+				} else if after[c.never] > before[c.never] {
+					streak = 0
+				}
+				return streak == batchCount/4
+			})
+			if n := e.ShardStats(0).RoundsByFlushReason["unawaited"]; c.never == "unawaited" && n > 0 {
+				t.Errorf("%d rounds count as unawaited", n)
+			}
+		})
+	}
+}

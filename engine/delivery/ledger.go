@@ -134,7 +134,8 @@ func (l *ledgerLog) reviewWait(now time.Duration, mayHold bool) {
 	w, book := &l.wait, l.stateMachine
 	for n := l.newResponseCount; n > 0 && now < w.queuedUntil; n-- {
 		if a := l.pendingResponses.At(l.pendingResponses.Len() - n); a.op == protocol.OpAckRanges {
-			w.limitQueued(w.ackDeadline(describeSender(a, l.journal), now))
+			a.con.responseOrder.noteAckRanges(l.journal)
+			w.limitQueued(w.ackDeadline(describeSender(a), now))
 		} else {
 			w.limitQueued(noWait)
 		}
@@ -162,6 +163,17 @@ func (l *ledgerLog) hasOnlyDeliveries() bool {
 	return l.unproposedResponseCount == 0 && l.stateMachine.OnlyDelivers(maxUnrecordedDeliveryRanges)
 }
 
+// hasOnlyUnawaitedAcks reports whether the queued events include ACKs, and no client or delivery waits for their commit.
+func (l *ledgerLog) hasOnlyUnawaitedAcks() bool {
+	for n := l.unproposedResponseCount; n > 0; n-- {
+		a := l.pendingResponses.At(l.pendingResponses.Len() - n)
+		if a.op != protocol.OpAckRanges || describeSender(a).mayAwaitResponse() {
+			return false
+		}
+	}
+	return l.unproposedResponseCount > 0 && l.stateMachine.Deferrable()
+}
+
 // releaseHeldRecords ends the journal's wait for a round, and reports whether the journal has to be flushed.
 func (l *ledgerLog) releaseHeldRecords(journals port.Log, now time.Duration) bool {
 	deferring, ok := journals.(port.DeferringLog)
@@ -187,6 +199,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 		}
 	}
 	for l.fatalErr == nil && l.mayPropose(prompt, now) {
+		unawaited := prompt && !l.awaitsRetry && l.hasOnlyUnawaitedAcks()
 		if !l.awaitsRetry {
 			if !prompt && l.hasOnlyDeliveries() {
 				break
@@ -202,7 +215,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			break
 		}
 		d.unflushedJournals.ownIsUnflushed = d.unflushedJournals.ownIsUnflushed || prompt
-		if err := l.submitRecord(journals, prompt); err != nil {
+		if err := l.submitRecord(journals, prompt, unawaited); err != nil {
 			// The ledger no longer queues these events, so recordToPropose must be kept and retried.
 			// Service.OnJournalsFailed handles a permanent failure of the journal.
 			if !l.refusalLogged {
@@ -235,9 +248,12 @@ func (l *ledgerLog) mayPropose(prompt bool, now time.Duration) bool {
 }
 
 // submitRecord hands recordToPropose to the journal.
-func (l *ledgerLog) submitRecord(journals port.Log, prompt bool) error {
-	if deferring, ok := journals.(port.DeferringLog); ok && !prompt {
+func (l *ledgerLog) submitRecord(journals port.Log, prompt, unawaited bool) error {
+	switch deferring, ok := journals.(port.DeferringLog); {
+	case ok && !prompt:
 		return deferring.ProposeDeferrable(l.journal, l.lastProposalID+1, l.recordToPropose)
+	case ok && unawaited:
+		return deferring.ProposeUnawaited(l.journal, l.lastProposalID+1, l.recordToPropose)
 	}
 	return journals.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
 }

@@ -55,6 +55,9 @@ type ackRangesSender struct {
 	caughtUp bool
 }
 
+// mayAwaitResponse reports whether the time of the commit may matter to the consumer.
+func (s ackRangesSender) mayAwaitResponse() bool { return s.blocks || s.sharesConnection }
+
 // ackDeadline returns until when an ACK_RANGES may wait.
 func (w *ledgerWait) ackDeadline(s ackRangesSender, now time.Duration) time.Duration {
 	switch {
@@ -122,11 +125,11 @@ func (w *ledgerWait) onPublishCommitted(now time.Duration) {
 // reads.
 type mixedTrafficClient interface{ Mixed() bool }
 
-// describeSender describes the consumer that is owed the response a, to an ACK_RANGES for a journal.
-func describeSender(a *pendingResponse, journal int) ackRangesSender {
+// describeSender describes the consumer that is owed the response a, to an ACK_RANGES.
+func describeSender(a *pendingResponse) ackRangesSender {
 	con := a.con
 	mixed, ok := a.client.(mixedTrafficClient)
-	holdsUpResponse := con.responseOrder.noteAckRanges(journal, a.requestID)
+	holdsUpResponse := con.responseOrder.precedesAwaited(a.requestID)
 	con.mu.Lock()
 	defer con.mu.Unlock()
 	hasCredit := con.credit.availableMessages > 0 && con.credit.availableBytes > 0 && len(con.creditWaiters) == 0
@@ -141,7 +144,7 @@ func describeSender(a *pendingResponse, journal int) ackRangesSender {
 // responseOrder finds the ACK_RANGES that hold up a response for which their consumer may be waiting. Responses keep
 // their order, and the requests may belong to different loops. Any loop may use it.
 //
-// Each method writes its own field before it reads the other, so at least one of two concurrent calls sees the other.
+// Each side writes its own field before it reads the other, so at least one of two concurrent loops sees the other.
 type responseOrder struct {
 	// journals has a bit for each journal that may be holding an ACK_RANGES of the consumer.
 	journals atomic.Uint64
@@ -151,11 +154,11 @@ type responseOrder struct {
 
 func journalBit(journal int) uint64 { return 1 << (journal % 64) }
 
-// noteAckRanges notes that a journal may hold the ACK_RANGES req, and reports whether a later request is awaited.
-func (o *responseOrder) noteAckRanges(journal int, req uint64) bool {
-	o.journals.Or(journalBit(journal))
-	return req < o.lastAwaitedRequest.Load()
-}
+// noteAckRanges notes that a journal may hold an ACK_RANGES. Call precedesAwaited after it.
+func (o *responseOrder) noteAckRanges(journal int) { o.journals.Or(journalBit(journal)) }
+
+// precedesAwaited reports whether a request after req is awaited.
+func (o *responseOrder) precedesAwaited(req uint64) bool { return req < o.lastAwaitedRequest.Load() }
 
 // noteAwaited notes that the consumer may be waiting for the response to req, and returns the journals that may be
 // holding earlier ACK_RANGES.

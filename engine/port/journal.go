@@ -47,6 +47,9 @@ type DeferringLog interface {
 	ProposeDeferrable(journal int, proposal uint64, value []byte) error
 	// ReleaseDeferred turns the records that the journal holds into ordinary proposals. Call Flush after it.
 	ReleaseDeferred(journal int)
+	// ProposeUnawaited is ProposeLedger for a record that starts a round, but is not worth blocking the caller's thread
+	// for. Call Flush after it.
+	ProposeUnawaited(journal int, proposal uint64, value []byte) error
 }
 
 // JournalLog is an optional interface of a Log, for waking a single journal. Without it, a delivery loop calls

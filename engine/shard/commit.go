@@ -20,6 +20,8 @@ type pendingRound struct {
 	responses []pendingResponse
 	timing    roundTimes
 	repl      replicaRound // used only in a cluster
+	// unawaitedRecordCount counts the round's ledger records that nobody waits for.
+	unawaitedRecordCount int
 }
 
 // respondAfterCommit queues a response to be sent when the round commits. It merges the response into the

@@ -20,6 +20,7 @@ const (
 	flushSlowWrites                  // see slowInlineWriteThreshold
 	flushContention                  // see writeContention
 	flushFollowerBacklog             // see followerBacklogDetector
+	flushUnawaited                   // the round has only ACKs that nobody waits for
 	flushShardAwake                  // nothing forbids an inline write, but the shard's own thread has the work
 	flushReasonCount
 )
@@ -28,7 +29,8 @@ const (
 var flushReasonNames = [flushReasonCount]string{
 	flushInline: "inline", flushLeader: "leader", flushRecovering: "recovering", flushLarge: "large",
 	flushStreaming: "streaming", flushStalledDisk: "stalled_disk", flushSlowWrites: "slow_writes",
-	flushContention: "contention", flushFollowerBacklog: "follower_backlog", flushShardAwake: "shard_awake",
+	flushContention: "contention", flushFollowerBacklog: "follower_backlog", flushUnawaited: "unawaited",
+	flushShardAwake: "shard_awake",
 }
 
 func (r flushReason) String() string { return flushReasonNames[r] }
@@ -69,7 +71,10 @@ type flushView struct {
 	now      func() time.Duration
 	delivery interface{ Streaming() bool }
 	journal  *wal.Journal
-	repl     *replication // nil on a standalone broker
+	repl     *replication  // nil on a standalone broker
+	round    *pendingRound // the gathering round
+	// hasCommitInterval is set if flushes are spaced out. The thread that writes inline does that; see Set.RunInline.
+	hasCommitInterval bool
 }
 
 // flushConditions is the state of a shard at one decision.
@@ -78,6 +83,8 @@ type flushConditions struct {
 	gatheredBytes int
 	// hasWrite is false if there is neither a gathering round nor a peer's round to write.
 	hasWrite, leads, recovering, streaming bool
+	// unawaited is set if the round's write can run in the background without delaying anybody.
+	unawaited bool
 }
 
 // recovering reports whether the shard is in a cluster and its role is not in a steady state.
@@ -91,7 +98,13 @@ func (p *flushPolicy) reasonFor(now time.Duration, bytes int) flushReason {
 	return p.decide(flushConditions{
 		now: now, gatheredBytes: bytes, hasWrite: bytes > 0 || (f != nil && f.incomingRounds.Len() > 0),
 		leads: p.writesBehind, recovering: p.recovering(), streaming: p.view.delivery.Streaming(),
+		unawaited: bytes > 0 && p.roundIsUnawaited(),
 	})
+}
+
+func (p *flushPolicy) roundIsUnawaited() bool {
+	records, _ := p.view.journal.Gathered()
+	return records == p.view.round.unawaitedRecordCount && !p.view.hasCommitInterval
 }
 
 // countRound counts the gathering round, which is about to be sealed. The parameter inline is true in an inline turn.
@@ -129,6 +142,8 @@ func (p *flushPolicy) decide(c flushConditions) flushReason {
 		return flushContention
 	case c.hasWrite && p.followerBacklog.inlineSuspended():
 		return flushFollowerBacklog
+	case c.unawaited:
+		return flushUnawaited
 	}
 	return flushInline
 }

@@ -35,7 +35,8 @@ func TestFlushPolicy_NamesTheReasonForEachWorkload(t *testing.T) {
 			p.recordInlineTurn(now-takes, now, now, c.follows)
 		}
 		for conditions, want := range map[flushConditions]flushReason{
-			{hasWrite: true}:                                 c.want,
+			{hasWrite: true}: c.want,
+			{hasWrite: true, leads: true, unawaited: true}:   flushLeader,
 			{hasWrite: true, leads: true}:                    flushLeader,
 			{recovering: true}:                               flushRecovering,
 			{streaming: true}:                                flushStreaming,

@@ -18,6 +18,9 @@ import (
 // shard's goroutine, which owns the ring. Further turns can run inline during that write, so the thread that reads a
 // follower's acknowledgement also commits and delivers.
 //
+// A round that has only ACKs which nobody waits for is also left to the shard's goroutine. The event loop then reads a
+// worker's next ACK, and sends it another job, during the flush.
+//
 // Under heavy load the shards do not sleep, so nothing runs inline. At some lighter loads the shards sleep although
 // inline execution is slower; flushPolicy detects those loads.
 

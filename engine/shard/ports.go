@@ -22,11 +22,17 @@ type journalPort struct {
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
-	return j.shards[0].proposalIntake.queueRecord(wal.Metadata, id, value)
+	return j.shards[0].proposalIntake.queueRecord(newRecordProposal(wal.Metadata, id, value))
 }
 
 func (j *journalPort) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.shards[journal].proposalIntake.queueRecord(wal.Ledger, id, value)
+	return j.shards[journal].proposalIntake.queueRecord(newRecordProposal(wal.Ledger, id, value))
+}
+
+func (j *journalPort) ProposeUnawaited(journal int, id uint64, value []byte) error {
+	p := newRecordProposal(wal.Ledger, id, value)
+	p.isUnawaited = true
+	return j.shards[journal].proposalIntake.queueRecord(p)
 }
 
 func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) error {

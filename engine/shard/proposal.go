@@ -25,6 +25,7 @@ type proposal struct {
 	sourceIncarnation uint64 // for a dead letter, the incarnation of its source topic
 	flags             uint16 // for a dead letter, the flags of its record
 	minTimestampMs    uint64 // lower bound of a dead letter's timestamp
+	isUnawaited       bool   // see port.DeferringLog.ProposeUnawaited
 }
 
 const (
@@ -46,6 +47,7 @@ func newRecordProposal(kind wal.StreamKind, id uint64, value []byte) *proposal {
 }
 
 func (p *proposal) recycle() {
+	p.isUnawaited = false
 	if cap(p.keyAndValue) <= maxPooledProposalBytes {
 		proposalPool.Put(p)
 	}
@@ -71,13 +73,13 @@ func (in *proposalIntake) holdRecord(id uint64, value []byte) error {
 // releaseHeld queues the held records, without waking the shard.
 func (in *proposalIntake) releaseHeld() { in.held.releaseTo(in.inbox) }
 
-// queueRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
-func (in *proposalIntake) queueRecord(kind wal.StreamKind, id uint64, value []byte) error {
+// queueRecord queues a record of the ledger or the metadata log, without waking the shard.
+func (in *proposalIntake) queueRecord(p *proposal) error {
 	if f := in.failure.Load(); f != nil {
 		return refusalToError(f)
 	}
 	in.releaseHeld()
-	return in.post(newRecordProposal(kind, id, value))
+	return in.post(p)
 }
 
 // queueMessage is like queueRecord, for a message of a system topic. Key, head and value are copied.
@@ -149,6 +151,9 @@ func (q *proposalBacklog) appendProposal(p *proposal) bool {
 	}
 	q.journalFullSince = 0
 	*seq++
+	if p.isUnawaited {
+		s.gatheringRound.unawaitedRecordCount++
+	}
 	return true
 }
 

@@ -189,7 +189,10 @@ func (s *Shard) openDevice() error {
 	s.disk = d
 	// Recovery is over, so s.journal and s.repl no longer change.
 	s.inline.attach(s.journal, d)
-	s.flushPolicy.view = flushView{now: s.cfg.Now, delivery: s.coord, journal: s.journal, repl: s.repl}
+	s.flushPolicy.view = flushView{
+		now: s.cfg.Now, delivery: s.coord, journal: s.journal, repl: s.repl, round: &s.gatheringRound,
+		hasCommitInterval: s.cfg.HasCommitInterval,
+	}
 	s.space.journal, s.space.repl = s.journal, s.repl
 	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
