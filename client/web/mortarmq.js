@@ -121,6 +121,7 @@ var BUSY = /* @__PURE__ */ new Set([
   24579,
   24582
 ]);
+var HEADER = 5;
 var encoder = new TextEncoder();
 var decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 var BrokerError = class extends Error {
@@ -161,23 +162,25 @@ function within(what, v, least, most) {
   return v;
 }
 function frame(op, ...fields) {
-  const out = pack([[4, 0], [1, op], ...fields]);
-  new DataView(out.buffer).setUint32(0, out.length - 4);
+  const out = pack(fields, HEADER);
+  putInteger(out, 0, 4, out.length - 4);
+  out[4] = op;
   return out;
 }
-function pack(fields) {
-  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), 0));
-  const view = new DataView(out.buffer);
-  let at = 0;
+function pack(fields, at = 0) {
+  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), at));
   for (const f of fields) {
     if (f instanceof Uint8Array) out.set(f, at);
-    else if (f[0] === 1) view.setUint8(at, Number(f[1]));
-    else if (f[0] === 2) view.setUint16(at, Number(f[1]));
-    else if (f[0] === 4) view.setUint32(at, Number(f[1]));
-    else view.setBigUint64(at, BigInt(f[1]));
+    else putInteger(out, at, f[0], f[1]);
     at += f instanceof Uint8Array ? f.length : f[0];
   }
   return out;
+}
+var scratch = new DataView(new ArrayBuffer(8));
+function putInteger(out, at, size, value) {
+  if (size === 8) scratch.setBigUint64(0, BigInt(value));
+  else scratch.setUint32(4, Number(value));
+  for (let i = 0; i < size; i++) out[at + i] = scratch.getUint8(8 - size + i);
 }
 var Reader = class {
   /** @param {Uint8Array} b */
@@ -420,7 +423,7 @@ var Message = class {
     this.sequence = sequence;
     this.attempt = attempt;
     this.keyBytes = key?.slice() ?? new Uint8Array();
-    this.key = decoder.decode(this.keyBytes);
+    this.key = key ? decoder.decode(key) : "";
     this.value = value?.slice() ?? new Uint8Array();
     this.nullKey = key === null;
     this.nullValue = value === null;
@@ -1007,6 +1010,39 @@ var OncePublisher = class {
   }
 };
 
+// src/outbox.js
+var MAX_JOINED = 16 << 10;
+var Outbox = class {
+  /** @param {WebSocket} socket */
+  constructor(socket) {
+    this.socket = socket;
+    this.frames = [];
+    this.size = 0;
+  }
+  /**
+   * Sends a frame before the event loop's next turn. The caller must not change it afterwards.
+   * @param {Uint8Array} frame
+   */
+  add(frame2) {
+    if (this.size + frame2.length > MAX_JOINED) this.flush();
+    this.size += frame2.length;
+    if (this.frames.push(frame2) === 1) this.flushSoon();
+  }
+  /** Lets a caller that awaits the sender add its frame too, as the CREDIT after a handler's ACK does. */
+  async flushSoon() {
+    await void 0;
+    await void 0;
+    this.flush();
+  }
+  flush() {
+    const { frames } = this;
+    if (frames.length === 0) return;
+    this.frames = [];
+    this.size = 0;
+    this.socket.send(frames.length === 1 ? frames[0] : pack(frames));
+  }
+};
+
 // src/outgoing.js
 var NO_ID = new Uint8Array();
 var Outgoing = class {
@@ -1519,6 +1555,7 @@ var Subscription = class _Subscription {
       if (this.shared && o.lost) {
         this.open.delete(o);
       } else if (!gone && !this.leaving) {
+        mq.outbox.flush();
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
       } else if (this.shared && !this.left) {
@@ -1587,6 +1624,7 @@ var Connection = class {
   /** @param {WebSocket} socket */
   constructor(socket) {
     this.socket = socket;
+    this.outbox = new Outbox(socket);
     this.over = false;
     this.cause = void 0;
     this.features = 0;
@@ -1823,6 +1861,7 @@ var Connection = class {
       });
       s.leaving = s.left = true;
     }
+    this.outbox.flush();
     this.socket.close(1e3);
     soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
   }
@@ -1838,7 +1877,7 @@ var Connection = class {
     return new Promise((resolve, reject) => {
       if (this.over) throw new ConnectionError("connection closed");
       this.waiting.push({ op, sentAt: performance.now(), first, resolve, reject });
-      this.socket.send(f);
+      this.outbox.add(f);
     });
   }
   /**
@@ -1911,6 +1950,7 @@ var Connection = class {
   }
   /** @param {Error} err */
   giveUp(err) {
+    this.outbox.flush();
     this.socket.close();
     this.end(err);
   }
@@ -1929,11 +1969,12 @@ var Connection = class {
         at2 += p.length;
       }
     }
+    const view = new DataView(b.buffer, b.byteOffset, b.length);
     const frames = [];
     let at = 0;
     this.wants = 4;
     while (b.length - at >= 4) {
-      const length = new DataView(b.buffer, b.byteOffset + at).getUint32(0);
+      const length = view.getUint32(at);
       if (b.length - at < 4 + length) {
         this.wants = 4 + length;
         break;
@@ -2215,7 +2256,7 @@ async function open(url, dialer, options = {}) {
     result.u16();
     c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
-    if (name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
+    if (name.length > 0) c.outbox.add(frame(Op.IDENTIFY, [1, name.length], name));
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     dialer.onopen(url, c);

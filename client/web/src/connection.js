@@ -4,6 +4,7 @@ import { createGroup, requireQueue } from "./groups.js";
 import { readMsg, readMsgBatch } from "./incoming.js";
 import { cancel, running } from "./jobs.js";
 import { OncePublisher } from "./once.js";
+import { Outbox } from "./outbox.js";
 import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
@@ -52,6 +53,7 @@ export class Connection {
   /** @param {WebSocket} socket */
   constructor(socket) {
     this.socket = socket;
+    this.outbox = new Outbox(socket);
     this.over = false;
     /** @type {Error | undefined} */
     this.cause = undefined; // what the requests in flight were rejected with when the connection ended
@@ -304,6 +306,7 @@ export class Connection {
       if (!s.left) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {});
       s.leaving = s.left = true;
     }
+    this.outbox.flush();
     this.socket.close(1000);
     soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
   }
@@ -319,7 +322,7 @@ export class Connection {
     return new Promise((resolve, reject) => {
       if (this.over) throw new ConnectionError("connection closed");
       this.waiting.push({ op, sentAt: performance.now(), first, resolve, reject });
-      this.socket.send(f);
+      this.outbox.add(f);
     });
   }
 
@@ -399,6 +402,7 @@ export class Connection {
 
   /** @param {Error} err */
   giveUp(err) {
+    this.outbox.flush();
     this.socket.close();
     this.end(err);
   }
@@ -418,11 +422,12 @@ export class Connection {
         at += p.length;
       }
     }
+    const view = new DataView(b.buffer, b.byteOffset, b.length);
     const frames = [];
     let at = 0;
     this.wants = 4;
     while (b.length - at >= 4) {
-      const length = new DataView(b.buffer, b.byteOffset + at).getUint32(0);
+      const length = view.getUint32(at);
       if (b.length - at < 4 + length) {
         this.wants = 4 + length;
         break;

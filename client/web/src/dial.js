@@ -179,7 +179,7 @@ async function open(url, dialer, options = {}) {
     result.u16(); // the feature level
     c.clusterId = formatClusterId(result.take(CLUSTER_ID_BYTES));
     if (c.features & REPORTS_LEADERS) c.leadership = readLeadership(result);
-    if (name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
+    if (name.length > 0) c.outbox.add(frame(Op.IDENTIFY, [1, name.length], name)); // no response
     if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     dialer.onopen(url, c);

@@ -35,7 +35,7 @@ class Message {
     this.sequence = sequence;
     this.attempt = attempt;
     this.keyBytes = key?.slice() ?? new Uint8Array();
-    this.key = decoder.decode(this.keyBytes);
+    this.key = key ? decoder.decode(key) : "";
     this.value = value?.slice() ?? new Uint8Array();
     this.nullKey = key === null;
     this.nullValue = value === null;

@@ -254,6 +254,7 @@ export class Subscription {
       if (this.shared && o.lost) {
         this.open.delete(o);
       } else if (!gone && !this.leaving) {
+        mq.outbox.flush(); // the handler may block the thread
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
       } else if (this.shared && !this.left) {

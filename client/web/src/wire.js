@@ -65,6 +65,7 @@ export const BUSY = new Set([
   0x0027, 0x0031, TOKEN_EXPIRED, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006,
 ]); // it passes
 
+const HEADER = 5; // bytes of a frame's length and operation
 const encoder = new TextEncoder();
 export const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // which means that it is kept
 
@@ -137,25 +138,39 @@ export function within(what, v, least, most) {
  * @param {...Field} fields
  */
 export function frame(op, ...fields) {
-  const out = pack([[4, 0], [1, op], ...fields]);
-  new DataView(out.buffer).setUint32(0, out.length - 4);
+  const out = pack(fields, HEADER);
+  putInteger(out, 0, 4, out.length - 4);
+  out[4] = op;
   return out;
 }
 
-/** @param {Field[]} fields */
-export function pack(fields) {
-  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), 0));
-  const view = new DataView(out.buffer);
-  let at = 0;
+/**
+ * @param {Field[]} fields
+ * @param {number} at how many bytes to leave free before them
+ */
+export function pack(fields, at = 0) {
+  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), at));
   for (const f of fields) {
     if (f instanceof Uint8Array) out.set(f, at);
-    else if (f[0] === 1) view.setUint8(at, Number(f[1]));
-    else if (f[0] === 2) view.setUint16(at, Number(f[1]));
-    else if (f[0] === 4) view.setUint32(at, Number(f[1]));
-    else view.setBigUint64(at, BigInt(f[1]));
+    else putInteger(out, at, f[0], f[1]);
     at += f instanceof Uint8Array ? f.length : f[0];
   }
   return out;
+}
+
+// A view of each frame would move its bytes out of the JavaScript heap, which costs more than the encoding.
+const scratch = new DataView(new ArrayBuffer(8));
+
+/**
+ * @param {Uint8Array} out
+ * @param {number} at
+ * @param {number} size 1, 2, 4 or 8
+ * @param {number | bigint} value
+ */
+function putInteger(out, at, size, value) {
+  if (size === 8) scratch.setBigUint64(0, BigInt(value));
+  else scratch.setUint32(4, Number(value));
+  for (let i = 0; i < size; i++) out[at + i] = scratch.getUint8(8 - size + i);
 }
 
 // Reader takes a payload apart.

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { Op, PROGRESS } from "../../../../client/web/src/wire.js";
 
 if (process.argv[4] === "browser") delete process.getBuiltinModule;
-const { args, connect, faultyNetwork, until } = await import("./support.mjs");
+const { args, connect, faultyNetwork, framesOf, until } = await import("./support.mjs");
 
 const logged = [];
 console.error = (...parts) => logged.push(parts.join(" "));
@@ -49,6 +49,22 @@ async function sendsBetweenBlockingHandlers(name, shared) {
   mq.close();
   assert.deepEqual(sentAfter, Array(4).fill(new Set(["ack", "heartbeat"])));
   assert.deepEqual(logged, []);
+}
+
+async function joinsAckAndCredit(name, shared) {
+  const { mq, net } = await prepare(name, 3, { shared });
+  const { send } = net.WebSocket.prototype;
+  const events = [];
+  net.WebSocket.prototype.send = function (message) {
+    const ops = framesOf(message).map((frame) => frame[4]);
+    if (ops.includes(Op.ACK)) events.push(ops.includes(Op.CREDIT) ? "ack+credit" : "ack");
+    send.call(this, message);
+  };
+  const sub = await mq.subscribe(name, name, () => void events.push("start"), { credit: 3 });
+  await until(() => events.length >= 6);
+  await sub.close();
+  mq.close();
+  assert.deepEqual(events, Array(3).fill(["start", "ack+credit"]).flat());
 }
 
 async function renewsWaitingJobs() {
@@ -120,6 +136,8 @@ function spoilAcks(net) {
 
 await sendsBetweenBlockingHandlers("queue", true);
 await sendsBetweenBlockingHandlers("partitioned", false);
+await joinsAckAndCredit("joined-queue", true);
+await joinsAckAndCredit("joined-partitioned", false);
 await renewsWaitingJobs();
 await skipsJobLostWhileWaiting();
 await abandonsHungHandler();

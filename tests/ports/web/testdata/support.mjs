@@ -10,6 +10,18 @@ export async function until(done) {
   while (!done()) await sleep(5);
 }
 
+/**
+ * Returns views of the frames in a WebSocket message of the client.
+ * @param {Uint8Array} message
+ */
+export function framesOf(message) {
+  const frames = [];
+  for (let at = 0; at < message.length; at += frames.at(-1).length) {
+    frames.push(message.subarray(at, at + 4 + new DataView(message.buffer, message.byteOffset).getUint32(at)));
+  }
+  return frames;
+}
+
 /** Returns a WebSocket class together with the hooks through which a test disturbs its connections. */
 export function faultyNetwork() {
   const net = {
@@ -35,10 +47,12 @@ export function faultyNetwork() {
           if (net.sockets.has(this)) this.onmessage(e);
         };
       }
-      /** @param {Uint8Array} frame */
-      send(frame) {
-        if (net.sockets.has(this)) net.sending(frame);
-        if (net.sockets.has(this)) this.real.send(frame);
+      /** @param {Uint8Array} message */
+      send(message) {
+        for (const frame of framesOf(message)) {
+          if (net.sockets.has(this)) net.sending(frame);
+          if (net.sockets.has(this)) this.real.send(frame);
+        }
       }
       close() { this.real.close(); }
       cut() {

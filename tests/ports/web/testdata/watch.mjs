@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as settle } from "node:timers/promises";
-import { connect } from "./support.mjs";
+import { connect, framesOf } from "./support.mjs";
 import { BASE_FEATURES, FENCED_TEXT, NOT_LEADER, Op, REPORTS_LEADERS, Reader, UNKNOWN_TOPIC, frame, pack } from "../../../../client/web/src/wire.js";
 
 const NODES = ["ws://a", "ws://b", "ws://c"];
@@ -60,8 +60,10 @@ function fakeCluster({ standalone = false, id: clusterId = 1, features = BASE_FE
       if (!silent && !killed) sockets.add(this);
       if (!silent) queueMicrotask(() => (killed ? this.onclose({}) : this.onopen()));
     }
+    /** @param {Uint8Array} message */
+    send(message) { framesOf(message).forEach((f) => this.handle(f)); }
     /** @param {Uint8Array} f */
-    send(f) {
+    handle(f) {
       const [op, r, n] = [f[4], new Reader(f.subarray(5)), this.node];
       if (op === Op.IDENTIFY) return; // it has no response
       if (op === Op.CONNECT) {
