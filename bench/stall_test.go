@@ -87,7 +87,8 @@ func TestArena_AStallAppearsInTheTail(t *testing.T) {
 	}
 	ofFloor, ofMortard := a.samples[0], a.samples[1]
 	for name, q := range map[string]*results.Quantiles{
-		"floor": ofFloor.Latency, "publish": ofMortard.PublishLatency, "delivery": ofMortard.Latency,
+		"floor's publish": ofFloor.PublishLatency, "floor's delivery": ofFloor.Latency,
+		"publish": ofMortard.PublishLatency, "delivery": ofMortard.Latency,
 	} {
 		if q.P99 < 0.5*float64(length.Microseconds()) { // a tenth of the messages were due during the stall
 			t.Errorf("%s: p99 is %.0f µs", name, q.P99)

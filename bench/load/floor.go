@@ -19,8 +19,8 @@ const (
 	floorHeld   = 256
 )
 
-// NewFloor returns a Client of the minimal durable server in package floor. It has one producer, sends no keys, and
-// runs a Deliver job as Paced, because the server has no consumers.
+// NewFloor returns a Client of the minimal durable server in package floor. It has one producer and sends no keys. It
+// has one consumer in a Deliver job, and otherwise none.
 func NewFloor(addr string) Library { return Library{floorClient(addr)} }
 
 type floorClient string
@@ -28,8 +28,45 @@ type floorClient string
 func (floorClient) Create(context.Context, Topic) error { return nil }
 func (floorClient) Delete(context.Context, Topic) error { return nil }
 
-func (floorClient) consume(context.Context, Job, sink) error {
-	return errors.New("the floor has no consumers")
+func (f floorClient) consume(ctx context.Context, job Job, s sink) error {
+	if job.Kind != Deliver || job.groups() > 1 || job.Workers > 0 {
+		return errors.New("the floor has only one consumer, of messages at a fixed rate")
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", string(f))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if _, err := conn.Write([]byte{floor.Consume}); err != nil {
+		return err
+	}
+	s.assigned()
+	if err := receiveFromFloor(conn, job.Size, s.value); ctx.Err() == nil {
+		return fmt.Errorf("the floor server stopped delivering: %w", err)
+	}
+	return nil
+}
+
+// receiveFromFloor handles messages of the given size until the connection fails. It acknowledges them whenever it has
+// to wait for more.
+func receiveFromFloor(conn net.Conn, size int, handle func([]byte)) error {
+	in := bufio.NewReaderSize(conn, max(size, floorBufferBytes))
+	var ack [8]byte
+	for handled := uint64(size); ; handled += uint64(size) {
+		value, err := in.Peek(size)
+		if err != nil {
+			return err
+		}
+		handle(value)
+		_, _ = in.Discard(size) // the bytes are buffered
+		if in.Buffered() >= size {
+			continue
+		}
+		if _, err := conn.Write(binary.BigEndian.AppendUint64(ack[:0], handled)); err != nil {
+			return err
+		}
+	}
 }
 
 func (f floorClient) producer(ctx context.Context, job Job, _ int, o *outcomes) (producer, error) {
@@ -47,10 +84,14 @@ func (f floorClient) producer(ctx context.Context, job Job, _ int, o *outcomes) 
 			c.responded()
 		}
 	}()
-	if p.streams {
+	switch job.Kind {
+	case Publish:
 		return p, p.out.WriteByte(floor.Stream)
+	case Deliver:
+		return p, p.out.WriteByte(floor.Deliver)
+	default:
+		return p, p.out.WriteByte(floor.Single)
 	}
-	return p, p.out.WriteByte(floor.Single)
 }
 
 type floorProducer struct {

@@ -83,9 +83,6 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res
 	ctx, cancel := watch(ctx, progress)
 	defer cancel()
 	before := progress.Load()
-	if _, isFloor := l.adapter.(floorClient); isFloor && job.Kind == Deliver {
-		job.Kind = Paced
-	}
 	switch f, isFranz := l.adapter.(franz); {
 	case job.Kind == Publish || job.Kind == Single:
 		res, err = l.publish(ctx, job, progress)

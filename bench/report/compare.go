@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/bench/load"
 	"github.com/mortarmq/mortarmq/bench/results"
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/bench/systems"
@@ -50,7 +49,7 @@ func (c *comparison) table(list []*results.Group) benchreport.Table {
 	t := benchreport.Table{Title: c.title, Columns: []string{"Load", "", c.ours, c.theirs, "Ratio (95%)", ""}}
 	eachResult(list, func(r *rows.Row, ours *results.Group) {
 		theirs := results.Find(list, r.Name, c.against[ours.System])
-		if theirs == nil || (theirs.System == systems.Floor && r.Job.Kind == load.Deliver) { // the floor delivers nothing
+		if theirs == nil {
 			return
 		}
 		label := r.Title

@@ -99,7 +99,7 @@ func latencyLines(list []*results.Group) (lines []latencyLine) {
 				lines = append(lines, l)
 			}
 		}
-		if r.Job.Kind == load.Deliver && g.System != systems.Floor {
+		if r.Job.Kind == load.Deliver {
 			add(benchreport.Publish, func(s *results.Sample) *results.Quantiles { return s.PublishLatency })
 			add(benchreport.Delivery, wholeLatency)
 		} else if r.MeasuresLatency() {
@@ -122,8 +122,7 @@ func latencyTable(lines []latencyLine) benchreport.Table {
 		cells[len(cells)-1] = lines[i].remark()
 	}
 	if slices.ContainsFunc(lines, func(l latencyLine) bool { return l.system == systems.Floor }) {
-		t.Note += "\nThe floor overwrites one file and has no consumer. " +
-			systems.Product + " keeps every message and, at a fixed rate, delivers it."
+		t.Note += "\nThe floor overwrites one file, while " + systems.Product + " keeps every message."
 	}
 	t.Note += "\n" + remarkNotes(lines)
 	return t

@@ -18,7 +18,7 @@ func tailSections(env *results.Environment, list []*results.Group) []pageSection
 	}
 	var deliveries, publishes []latencyLine
 	for _, l := range lines {
-		if l.Until == benchreport.Publish && l.system != systems.Floor {
+		if l.Until == benchreport.Publish {
 			publishes = append(publishes, l)
 		} else {
 			deliveries = append(deliveries, l)

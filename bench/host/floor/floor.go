@@ -1,8 +1,8 @@
 // Package floor is the least that a durable server can do. It receives bytes into an aligned buffer, computes their
 // CRC-32C, makes one direct, flushed write, and responds. A broker's figures are best read as multiples of its own.
 //
-// A client sends one byte, Stream or Single, and then its messages without any framing. Each response is the number
-// of bytes that are durable so far, as a big-endian uint64.
+// A client sends one byte, its mode, and then its messages without any framing. Each response is the number of bytes
+// that are durable so far, as a big-endian uint64.
 package floor
 
 import (
@@ -23,6 +23,11 @@ const (
 	Stream = 's'
 	// Single writes whatever has arrived at once. It overwrites a prepared file, so a flush changes no metadata.
 	Single = '1'
+	// Deliver is Single with a consumer, which must be the next connection.
+	Deliver = 'd'
+	// Consume receives the bytes of a Deliver connection once they are durable. It acknowledges them by sending how many
+	// it has handled so far, as a big-endian uint64.
+	Consume = 'c'
 )
 
 const (
@@ -47,17 +52,12 @@ func Serve(ln net.Listener, path string) error {
 	defer func() { _ = unix.Munmap(memory) }()
 	_ = unix.Madvise(memory, unix.MADV_HUGEPAGE) // it is only a hint
 	for {
-		conn, err := ln.Accept()
+		socket, err := accept(ln)
 		if err != nil {
 			return err
 		}
-		// Blocking calls on the socket save the detour through Go's poller.
-		socket, err := conn.(*net.TCPConn).File()
-		if err := errors.Join(err, conn.Close()); err != nil {
-			return err
-		}
 		s := &session{socket: socket, buffers: [2][]byte{memory[:BlockBytes], memory[BlockBytes : 2*BlockBytes]}}
-		err = s.serve(path)
+		err = s.serve(ln, path)
 		_ = socket.Close() // this tells the client that the file is gone
 		if err != nil && !disconnected(err) {
 			return err
@@ -65,30 +65,53 @@ func Serve(ln net.Listener, path string) error {
 	}
 }
 
-func disconnected(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, unix.ECONNRESET) ||
-		errors.Is(err, unix.EPIPE)
+// accept returns the next connection. Blocking calls on its socket save the detour through Go's poller.
+func accept(ln net.Listener) (*os.File, error) {
+	conn, err := ln.Accept()
+	if err != nil {
+		return nil, err
+	}
+	socket, err := conn.(*net.TCPConn).File()
+	if err := errors.Join(err, conn.Close()); err != nil {
+		return nil, err
+	}
+	return socket, unix.SetNonblock(int(socket.Fd()), false)
 }
 
-// session is one connection.
+func readMode(socket *os.File) (byte, error) {
+	var mode [1]byte
+	_, err := socket.Read(mode[:])
+	return mode[0], err
+}
+
+func disconnected(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, unix.ECONNRESET) ||
+		errors.Is(err, unix.EPIPE) || errors.Is(err, errNoConsumer)
+}
+
+// session is one producer's connection.
 type session struct {
 	socket, file *os.File
+	consumer     *consumer // nil unless the mode is Deliver
 	buffers      [2][]byte
 	checksum     uint32
 	durable      uint64
 	response     [8]byte
 }
 
-func (s *session) serve(path string) (err error) {
-	var mode [1]byte
-	if err := unix.SetNonblock(int(s.socket.Fd()), false); err != nil {
-		return err
-	}
-	if _, err := s.socket.Read(mode[:]); err != nil {
+func (s *session) serve(ln net.Listener, path string) error {
+	mode, err := readMode(s.socket)
+	if err != nil {
 		return err
 	}
 	run, flags := s.overwrite, os.O_WRONLY|unix.O_DSYNC
-	if mode[0] == Stream {
+	switch mode {
+	case Deliver:
+		if s.consumer, err = acceptConsumer(ln); err != nil {
+			return err
+		}
+		defer s.consumer.socket.Close()
+	case Stream:
 		run, flags, path = s.stream, flags|os.O_CREATE, path+".stream"
 		defer os.Remove(path)
 	}
@@ -109,17 +132,26 @@ func (s *session) overwrite() error {
 		return err
 	}
 	for buf, offset := s.buffers[0], int64(0); ; {
-		n, err := s.socket.Read(buf)
+		n, err := s.socket.Read(buf[:BlockBytes-maxAckBytes])
 		if err != nil {
 			return err
 		}
-		s.checksum = crc32.Update(s.checksum, castagnoli, buf[:n])
-		padded := (n + sectorBytes - 1) / sectorBytes * sectorBytes
+		stored := n
+		if s.consumer != nil {
+			stored += s.consumer.readAcks(buf[n:][:maxAckBytes])
+		}
+		s.checksum = crc32.Update(s.checksum, castagnoli, buf[:stored])
+		padded := (stored + sectorBytes - 1) / sectorBytes * sectorBytes
 		if offset+int64(padded) > info.Size() {
 			offset = 0
 		}
 		if err := s.commit(buf[:padded], offset, n); err != nil {
 			return err
+		}
+		if s.consumer != nil {
+			if _, err := s.consumer.socket.Write(buf[:n]); err != nil {
+				return err
+			}
 		}
 		offset += int64(padded)
 	}
