@@ -17,6 +17,12 @@ func (b *Builder) Reset() {
 	*b = Builder{tags: tagWriter{b.tags.index[:0], b.tags.entries[:0]}, body: b.body[:0]}
 }
 
+// ResetInto empties b, and makes it build the body in buf for as long as that has room. buf may be nil.
+func (b *Builder) ResetInto(buf []byte) {
+	b.body = buf
+	b.Reset()
+}
+
 // Count returns the number of messages added.
 func (b *Builder) Count() int { return b.header.Count }
 

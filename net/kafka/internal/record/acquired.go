@@ -33,7 +33,8 @@ type ShareFetchEncoder struct {
 }
 
 // Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
-// appends the batch to dst and starts a new one. The caller must call FinishBatch after a partition's last message.
+// appends the batch to dst and starts a new one. The caller must pass the result to the next call, and call
+// FinishBatch after a partition's last message.
 func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	m, from := s.Message, epochAndAppendTime{epoch: unknownLeaderEpoch}
 	switch {
@@ -54,6 +55,8 @@ func (e *ShareFetchEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.batchEpochAndTime ||
 		!e.builder.Add(&m) {
 		dst, e.firstSequence, e.batchEpochAndTime = e.FinishBatch(dst), seq, from
+		// The body is built where it belongs in dst, which saves a copy.
+		e.builder.ResetInto(dst[min(len(dst)+headerLen, cap(dst)):cap(dst)])
 		e.builder.Add(&m) // any stored message fits in an empty builder
 	}
 	return dst
@@ -69,7 +72,7 @@ func (e *ShareFetchEncoder) FinishBatch(dst []byte) []byte {
 		h.Codec, body = e.Codec, packed
 	}
 	dst = appendBatch(dst, e.firstSequence, e.batchEpochAndTime, &h, body)
-	e.builder.Reset()
+	e.builder.ResetInto(nil)
 	return dst
 }
 
