@@ -40,7 +40,8 @@ func (e *Entrant) readBacklog(ctx context.Context) error {
 	return err
 }
 
-// storeBacklog stores the entrant's backlog. mortard's first read of it bypasses the page cache, and is done here.
+// storeBacklog stores the entrant's backlog, and reads it once, since mortard's first read bypasses the page cache.
+// Every broker gets as many messages and reads, except that a time limit applies to the slow ones.
 func (e *Entrant) storeBacklog(ctx context.Context) error {
 	e.kept = e.Server.backlogs[e.Row.Name]
 	if e.kept != nil {
@@ -54,14 +55,14 @@ func (e *Entrant) storeBacklog(ctx context.Context) error {
 	if e.Row.Nodes > 1 {
 		e.Server.backlogs[e.Row.Name] = e.kept
 	}
-	bytes := e.Settings.BacklogBytes
+	bytes, limit := e.Settings.BacklogBytes, time.Duration(0)
 	if job.Size < KiB {
 		bytes /= 2
 	}
 	if e.Server.Runs(host.RocketMQProgram) || e.Row.remote {
-		bytes /= 4
+		bytes, limit = bytes/4, fillLimit
 	}
-	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.Server.IsJava() {
+	if err := e.fill(ctx, &job, bytes, limit); err != nil {
 		return err
 	}
 	return e.readBacklog(ctx)
@@ -94,7 +95,8 @@ func halfBacklog(s *Settings) int64 { return s.BacklogBytes / 2 }
 
 func beyondMemory(*Settings) int64 { return machine.MemoryBytes() * 9 / 8 }
 
-// firstRead reads a backlog that has just been written.
+// firstRead reads a backlog that has just been written. The caches differ: Kafka's writes fill the page cache, and
+// mortard's do not.
 func firstRead(volume func(*Settings) int64) TrialFunc {
 	return func(ctx context.Context, e *Entrant, s *results.Sample) error {
 		bytes := volume(&e.Settings)
