@@ -19,6 +19,10 @@ const (
 	KafkaProgram
 	RocketMQProgram
 	NATSProgram
+	NSQProgram
+	// RocketProxyProgram is RocketMQ with its proxy, and IsolatedMortardProgram a mortard in its place.
+	RocketProxyProgram
+	IsolatedMortardProgram
 )
 
 // Broker is a program with its settings.
@@ -31,7 +35,7 @@ type Broker struct {
 	TLS bool
 	// InMemory keeps the data in TmpfsDir.
 	InMemory bool
-	// Flush makes RocketMQ flush before it responds.
+	// Flush makes RocketMQ flush before it responds, and NSQ just after that.
 	Flush bool
 }
 

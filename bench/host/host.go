@@ -62,6 +62,8 @@ type Host struct {
 	Dir string
 	// Addr is the port of the broker's own protocol, and KafkaAddr that of Kafka's.
 	Addr, KafkaAddr string
+	// HTTPAddr is where NSQ manages topics.
+	HTTPAddr string
 	// TLS is for the clients of a host with a certificate.
 	TLS *tls.Config
 
@@ -69,7 +71,7 @@ type Host struct {
 	Nodes       harness.Nodes
 	firstLeader int
 	JVM         JVM
-	// process is the floor or NATS.
+	// process is the floor, NATS or NSQ.
 	process *serverProcess
 
 	// network is set if shaped links connect the nodes.
@@ -120,10 +122,18 @@ func (h *Host) start(ctx context.Context, o *Options) error {
 		return h.startFloor(ctx, o.FloorBytes)
 	case NATSProgram:
 		return h.startNATS(ctx, log)
+	case NSQProgram:
+		return h.startNSQ(ctx, log)
 	case KafkaProgram:
 		return h.startKafka(ctx, java)
 	case RocketMQProgram:
 		h.JVM, err = jvmpeer.StartRocketMQ(ctx, java, h.Key.Broker.Flush)
+		return err
+	case RocketProxyProgram:
+		h.JVM, err = jvmpeer.StartRocketProxy(ctx, java, h.Key.Broker.Flush)
+		return err
+	case IsolatedMortardProgram:
+		h.JVM, err = jvmpeer.StartMortard(ctx, java, o.Mortard, NodeSpec{}.config(o))
 		return err
 	default:
 		return h.startMortard(ctx, o)
@@ -152,7 +162,13 @@ func (h *Host) Runs(p Program) bool { return h.Key.Broker.Program == p }
 // IsMortard reports whether the broker is any build of mortard.
 func (h *Host) IsMortard() bool { return h.Nodes != nil }
 
-// IsJava reports whether the broker runs in a JVM.
+// HasRocketClient reports whether one of RocketMQ's Java clients runs with the broker.
+func (h *Host) HasRocketClient() bool {
+	_, ok := h.JVM.(*jvmpeer.RocketMQ)
+	return ok
+}
+
+// IsJava reports whether the broker, or the client that runs with it, is in a JVM.
 func (h *Host) IsJava() bool { return h.JVM != nil }
 
 // RemoteDialer returns a dialer whose connections have a round trip. All calls must pass the same.

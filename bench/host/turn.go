@@ -19,7 +19,7 @@ import (
 func (h *Host) Use(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	if h.Runs(RocketMQProgram) {
+	if h.HasRocketClient() {
 		h.JVM.Signal(syscall.SIGCONT)
 		defer h.JVM.Signal(syscall.SIGSTOP)
 	}

@@ -90,6 +90,8 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res
 		res, err = l.paced(ctx, job, progress)
 	case job.Kind == Drain:
 		res, err = l.drain(ctx, job, progress)
+	case job.Kind == Work:
+		res, err = l.work(ctx, job, progress)
 	case job.Kind == Stream:
 		res, err = l.stream(ctx, job, progress)
 	case job.Kind == Transact && isFranz:

@@ -141,14 +141,18 @@ func (n natsClient) consume(ctx context.Context, job Job, s sink) error {
 		return err
 	}
 	s.assigned()
-	messages, err := consumer.Messages()
+	var opts []jetstream.PullMessagesOpt
+	if job.Handlers > 0 {
+		opts = append(opts, jetstream.PullMaxMessages(job.Handlers))
+	}
+	messages, err := consumer.Messages(opts...)
 	if err != nil {
 		return err
 	}
 	defer messages.Stop()
 	defer context.AfterFunc(ctx, messages.Stop)()
 	var handlers errgroup.Group
-	handlers.SetLimit(WorkerHandlers)
+	handlers.SetLimit(job.handlers())
 	for {
 		m, err := messages.Next()
 		if ctx.Err() != nil {

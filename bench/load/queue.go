@@ -14,6 +14,10 @@ import (
 // WorkerHandlers is the number of jobs that a worker runs at once.
 const WorkerHandlers = 8
 
+// Work lets Job.Workers take Job.Count stored jobs. The time starts Job.LeadIn after the first job, or after a tenth of
+// the jobs. It ends after Job.Duration, or when a tenth is left.
+const Work Kind = "work"
+
 // consumeAsGroup runs the one member of the job's group, or its workers, until ctx ends or one fails.
 func (l Library) consumeAsGroup(ctx context.Context, job Job, s sink) error {
 	if job.Workers == 0 {
@@ -36,6 +40,28 @@ func (l Library) consumeAsGroup(ctx context.Context, job Job, s sink) error {
 		})
 	}
 	return workers.Wait()
+}
+
+func (l Library) work(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	var taken, untimed uint64
+	var began time.Time
+	err = l.consumeAsGroup(working, job, sink{func() {}, func([]byte) {
+		progress.Add(1)
+		taken++
+		switch now := time.Now(); {
+		case working.Err() != nil:
+		case taken == 1:
+			began = now
+		case untimed == 0 && (now.Sub(began) >= job.LeadIn || taken >= job.Count/10):
+			untimed, began = taken, now
+		case untimed > 0 && (now.Sub(began) >= job.Duration || taken >= job.Count*9/10):
+			res.Messages, res.Elapsed = taken-untimed, now.Sub(began)
+			stop()
+		}
+	}})
+	return res, errors.Join(err, ctx.Err())
 }
 
 func (l Library) stream(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {

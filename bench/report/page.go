@@ -86,11 +86,12 @@ func pageSections(env *results.Environment, list []*results.Group) []pageSection
 	apps, list := splitRows(list, appRows())
 	links, list := splitRows(list, rows.InSet(rows.LinksSet))
 	steady, list := splitRows(list, rows.AllSteadyRows())
+	queues, list := splitRows(list, rows.InSet(rows.QueuesSet))
 	tail, others := splitRows(list, rows.InSet(rows.TailSet))
 	return slices.Concat(featureSections(env, cells),
 		tailSections(env, tail), faultSections(env, faults), appSections(env, apps),
 		linkSections(env, links), headlineSections(env, headlines), steadySections(steadyLines(steady), env),
-		shortRunSections(env, others))
+		queueSections(env, queues), shortRunSections(env, others))
 }
 
 // shortRunSections returns the sections of the rows that belong to no suite with sections of its own. A run has only

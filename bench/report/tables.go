@@ -47,7 +47,7 @@ func reportOf(list []*results.Group) *benchreport.Report {
 	tables := []benchreport.Table{
 		throughputTable(list), busiestThreadTable(list), tailTable(latencyLines(tail)), latencyTable(lines),
 		otherTable(list), faultTable(faultLines(faults)), failoverTable(apps), idleClientsTable(apps), traceTable(list),
-		steadyTable(steadyResults), backgroundTable(steadyResults), featureTable(cells),
+		steadyTable(steadyResults), backgroundTable(steadyResults), queueTable(list), featureTable(cells),
 	}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
@@ -104,6 +104,9 @@ func shardAdvice(list []*results.Group) string {
 func otherTable(list []*results.Group) benchreport.Table {
 	t := benchreport.Table{Title: "Other figures", Columns: []string{"Load", "System", "", "Median"}}
 	eachResult(list, func(r *rows.Row, g *results.Group) {
+		if r.IsIn(rows.QueuesSet) { // queueTable has them
+			return
+		}
 		for _, f := range r.Figures {
 			t.Rows = append(t.Rows,
 				[]string{r.Title, r.TitleOf(g.System), f.Name, benchreport.Number(g.Spread(f.Value).Median)})

@@ -29,9 +29,9 @@ type Settings struct {
 	// BaseSource, if set, is the source tree of the base, for the rows that run its own clients.
 	BaseSource string
 	// WarmupLimit bounds a broker's warm-up for one kind of load. Kafka begins with single publishes, and gets 2.5
-	// times as long on three nodes, and twice as long on one node in the long run. mortard and NATS get a sixth, and
+	// times as long on three nodes, and twice as long on one node in the long run. mortard, NATS and NSQ get a sixth, and
 	// RocketMQ a quarter after its first. A sixth also bounds the wait for a quiet disk before a latency turn.
-	// In the rows with faults, Kafka gets half.
+	// In the rows with faults and those of work queues, a JVM gets half.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
 	// and RocketMQ and remote clients get a quarter of either. In steady-deletion, retention deletes a third more.

@@ -72,6 +72,7 @@ const (
 	HeadlineSet = "headline"
 	JobsSet     = "jobs"
 	LinksSet    = "links"
+	QueuesSet   = "queues"
 	SteadySet   = "steady"
 	TailSet     = "tail"
 )
@@ -153,8 +154,8 @@ func All() []*Row {
 		{Name: ShardsRow, Title: "1 KiB, 8 producers", Job: load.Job{Kind: load.Publish, Producers: 8},
 			Partitions: 8, Systems: systems.UpToShards(systems.MaxShards), Extra: true},
 	}...)
-	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), jobRows(), tailRows(1),
-		steadyRows(1))
+	rows = slices.Concat(rows, remoteRows(), deployedRows(), neighborRows(), crowdRows(), jobRows(), queueRows(),
+		tailRows(1), steadyRows(1))
 	rows = slices.Concat(rows, []*Row{
 		readersRow(),
 		{Name: "idle-memory", Title: "Idle", Trial: idleMemory, Systems: ours,

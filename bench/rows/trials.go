@@ -147,7 +147,7 @@ func (e *Entrant) meter(s *results.Sample, completed func() uint64, timed func()
 
 func onNewTopic(ctx context.Context, e *Entrant, s *results.Sample) error {
 	return e.WithJob(ctx, func(job load.Job) error {
-		if job.Kind == load.Transact || e.Server.Runs(host.RocketMQProgram) { // these do not tell their timed part
+		if job.Kind == load.Transact || e.Server.HasRocketClient() { // these do not tell their timed part
 			return withPauseProbe(ctx, s, func() error { return e.measure(ctx, s, job, 0) })
 		}
 		return e.MeasureTimedPart(ctx, s, job)

@@ -86,13 +86,16 @@ func (e *Entrant) warmUp(ctx context.Context) error {
 		} else {
 			limit /= 2
 		}
-	case e.Server.Runs(host.NATSProgram):
+	case e.Server.Runs(host.NATSProgram) || e.Server.Runs(host.NSQProgram):
 		warming.Row = &Row{Job: load.Job{Kind: load.Publish, Size: e.Row.Job.Size}}
 		limit /= 6
 	case !e.Server.IsJava():
 		warming.Row = &Row{Job: load.Job{Kind: load.Publish, Size: KiB}}
 		warming.Client, warming.Java = systems.Named(systems.Batch).Client(e.Server.Host, nil), nil
 		limit /= 6
+	case e.Row.IsIn(QueuesSet):
+		warming.Row = busyQueueRow()
+		limit /= 2
 	case len(e.Server.warm) > 0 && !e.Server.Runs(host.KafkaProgram):
 		limit /= 4
 	case e.Row.Nodes > 1:
@@ -103,7 +106,7 @@ func (e *Entrant) warmUp(ctx context.Context) error {
 	if warming.Row.Steady != "" { // each window creates a topic, so it must have few partitions
 		warming.Row = &Row{Job: e.Row.Job, Nodes: e.Row.Nodes}
 	}
-	if e.Server.Runs(host.KafkaProgram) {
+	if e.Server.Runs(host.KafkaProgram) && warming.Row.Job.Kind != load.Work {
 		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
 		requests := *e
 		requests.Row = &Row{Job: load.Job{Kind: load.Single, Size: KiB, Producers: FewPartitions}, Nodes: e.Row.Nodes}
@@ -138,8 +141,12 @@ func (e *Entrant) warmOnce(ctx context.Context, done map[string]Warmup, limit ti
 	if !e.Server.IsJava() && e.Java == nil { // nothing is compiled
 		e.Length = min(e.Length, time.Second) / 2
 	}
-	if e.Row.Job.Kind == load.Drain {
+	switch e.Row.Job.Kind {
+	case load.Drain:
 		trial = cachedBacklog
+	case load.Work:
+		trial = workOnBacklog
+	default:
 	}
 	var windows []window
 	e.Warmup = Warmup{unsteady: true}

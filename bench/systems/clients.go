@@ -28,3 +28,11 @@ func kafkaTLSClient(h *host.Host, _ load.DialFunc) load.Client {
 func rocketClient(h *host.Host, _ load.DialFunc) load.Client { return h.JVM.(*jvmpeer.RocketMQ) }
 
 func natsClient(h *host.Host, _ load.DialFunc) load.Client { return load.NewNATS(h.Addr) }
+
+func nsqClient(h *host.Host, _ load.DialFunc) load.Client { return load.NewNSQ(h.Addr, h.HTTPAddr) }
+
+func shareClient(configs map[string]string) ClientFunc {
+	return func(h *host.Host, _ load.DialFunc) load.Client {
+		return load.NewShare(load.FranzOptions{Addr: h.KafkaAddr, Replicas: h.Key.Nodes, Configs: configs})
+	}
+}

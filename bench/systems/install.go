@@ -20,7 +20,9 @@ const rocketFreeBytes = 30e9
 var installers = map[string]func() (string, error){
 	Kafka:      sync.OnceValues(jvmpeer.InstallKafka),
 	viaJava:    sync.OnceValues(jvmpeer.InstallProducer),
-	NATS:       sync.OnceValues(host.InstallNATS),
+	NATS:       sync.OnceValues(host.NATSServer.Install),
+	NSQ:        sync.OnceValues(host.NSQServer.Install),
+	Proxy:      sync.OnceValues(jvmpeer.InstallRocketGRPC),
 	rocketName: sync.OnceValues(jvmpeer.InstallRocketMQ),
 }
 
@@ -36,6 +38,11 @@ func Install(name string, o *host.Options, dir string) (version string, err erro
 	case strings.HasSuffix(name, viaJava):
 		_, err := installers[viaJava]()
 		return "", err
+	case name == RocketGRPC:
+		_, err := installers[Proxy]()
+		return "", err
+	case strings.HasPrefix(name, Proxy):
+		return installers[Proxy]()
 	case installers[product] == nil:
 		return "", nil
 	case product == rocketName && err == nil && free < rocketFreeBytes:

@@ -30,6 +30,16 @@ const (
 	RocketMQFlush = rocketName + "-sync"
 	NATS          = "nats"
 
+	// Share and RocketGRPC are mortard through the protocols of other work queues.
+	Share           = Mortard + "-share"
+	RocketGRPC      = Mortard + "-" + rocketName
+	KafkaShare      = Kafka + "-share"
+	KafkaShareFlush = KafkaShare + "-flush"
+	Proxy           = rocketName + "-proxy"
+	ProxyFlush      = Proxy + "-sync"
+	NSQ             = "nsq"
+	NSQFlush        = NSQ + "-flush"
+
 	BaseBatch        = Base + "-batch"
 	Tmpfs            = Mortard + "-tmpfs"
 	Pread            = Mortard + "-pread"
@@ -78,6 +88,9 @@ var (
 	kafkaBroker   = &host.Broker{Name: Kafka, Program: host.KafkaProgram}
 )
 
+// flushEachMessage makes Kafka flush a topic before it responds.
+var flushEachMessage = map[string]string{"flush.messages": "1"}
+
 var allSystems = []*System{
 	{Floor, &host.Broker{Name: Floor, Program: host.FloorProgram}, benchreport.Floor, true, floorClient},
 	{Batch, defaultBroker, Product, true, goClient(true)},
@@ -106,13 +119,23 @@ var allSystems = []*System{
 	withShards(BaseShardsPrefix, host.BaseProgram, 1, "Base, 1 shard"),
 	withShards(BaseShardsPrefix, host.BaseProgram, 4, "Base, 4 shards"),
 	{Kafka, kafkaBroker, "Kafka", false, franzClient(nil)},
-	{KafkaFlush, kafkaBroker, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
+	{KafkaFlush, kafkaBroker, "Kafka, flushing", true, franzClient(flushEachMessage)},
 	{RocketMQ, &host.Broker{Name: RocketMQ, Program: host.RocketMQProgram}, "RocketMQ", false, rocketClient},
 	{RocketMQFlush, &host.Broker{Name: RocketMQFlush, Program: host.RocketMQProgram, Flush: true},
 		"RocketMQ, flushing", true, rocketClient},
 	{KafkaJava, kafkaBroker, "Kafka", false, franzClient(nil)},
 	{KafkaTLS, kafkaBroker, "Kafka, TLS", false, kafkaTLSClient},
 	{NATS, &host.Broker{Name: NATS, Program: host.NATSProgram}, "NATS", true, natsClient},
+	{Share, defaultBroker, Product + ", share group", true, shareClient(nil)},
+	{RocketGRPC, &host.Broker{Name: RocketGRPC, Program: host.IsolatedMortardProgram},
+		Product + ", RocketMQ client", true, rocketClient},
+	{KafkaShare, kafkaBroker, "Kafka", false, shareClient(nil)},
+	{KafkaShareFlush, kafkaBroker, "Kafka, flushing", true, shareClient(flushEachMessage)},
+	{Proxy, &host.Broker{Name: Proxy, Program: host.RocketProxyProgram}, "RocketMQ proxy", false, rocketClient},
+	{ProxyFlush, &host.Broker{Name: ProxyFlush, Program: host.RocketProxyProgram, Flush: true},
+		"RocketMQ proxy, flushing", true, rocketClient},
+	{NSQ, &host.Broker{Name: NSQ, Program: host.NSQProgram}, "NSQ", false, nsqClient},
+	{NSQFlush, &host.Broker{Name: NSQFlush, Program: host.NSQProgram, Flush: true}, "NSQ, flushing after", false, nsqClient},
 }
 
 func mortardWith(name string, settings map[string]any) *host.Broker {
@@ -168,7 +191,9 @@ func IsJavaBroker(name string) bool {
 }
 
 // IsPeer reports whether a system's broker is another product.
-func IsPeer(name string) bool { return IsJavaBroker(name) || name == NATS }
+func IsPeer(name string) bool {
+	return IsJavaBroker(name) || name == NATS || strings.HasPrefix(name, NSQ)
+}
 
 // IsBase reports whether a system's broker is the base.
 func IsBase(name string) bool { return strings.HasPrefix(name, Base) }

@@ -35,6 +35,7 @@ Examples:
   make bench ROWS=links BASE=main   a cluster with one shard and four, over slow links; about 8 minutes
   make bench ROWS=jobs PEERS=nats   a work queue beside NATS JetStream; about 3 minutes
   make bench ROWS=features          every feature through every interface; about 10 minutes
+  make bench ROWS=queues PEERS=all  beside the work queues of Kafka, NATS, NSQ and RocketMQ; about 8 minutes
   make bench ROWS=publish-1k PROFILE=1
                                     one row, with pprof files
   make bench ARGS=--quick           a rough run in about a minute

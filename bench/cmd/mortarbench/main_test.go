@@ -44,7 +44,7 @@ func TestParse_ListsAndSettings(t *testing.T) {
 func TestParse_PeersByNameAndBySystem(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                 "",
-		"rocketmq":         "rocketmq-async,rocketmq-sync",
+		"rocketmq":         "rocketmq-async,rocketmq-sync,rocketmq-proxy,rocketmq-proxy-sync",
 		"nats,kafka-flush": "nats,kafka-flush",
 	} {
 		cfg, err := parse([]string{"--peers=" + text}, io.Discard)
@@ -68,8 +68,10 @@ func TestParse_SelectsSystems(t *testing.T) {
 		{"--quick --peers rocketmq-sync", "rocketmq-sync", "rocketmq-sync"},
 		{"--peers none --rows idle-memory", "", ""},
 		{"--systems mortard,kafka", "kafka", "mortard,kafka"},
-		{"--peers all", "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls,nats", ""},
-		{"--peers kafka,nats", "kafka,kafka-flush,kafka-java,kafka-tls,nats", "kafka,kafka-flush,kafka-tls,nats"},
+		{"--peers all", "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls,nats," +
+			"kafka-share,kafka-share-flush,rocketmq-proxy,rocketmq-proxy-sync,nsq,nsq-flush", ""},
+		{"--peers kafka,nats", "kafka,kafka-flush,kafka-java,kafka-tls,nats,kafka-share,kafka-share-flush",
+			"kafka,kafka-flush,kafka-tls,kafka-share,kafka-share-flush,nats"},
 	} {
 		cfg, err := parse(strings.Fields(tt.args), io.Discard)
 		if err != nil {

@@ -114,5 +114,5 @@ func choosePeers(text string) (chosen []string, err error) {
 }
 
 func peerChoices() string {
-	return "kafka, rocketmq, nats, all, none, or some of " + strings.Join(systems.Peers(), ", ")
+	return "kafka, rocketmq, nats, nsq, all, none, or some of " + strings.Join(systems.Peers(), ", ")
 }

@@ -5,6 +5,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -31,7 +32,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
  * <pre>
  * await FLUSH_DISK_TYPE
  * create TOPIC QUEUES
- * KIND TOPIC GROUP SIZE COUNT RATE LEAD_IN DURATION
+ * KIND TOPIC GROUP SIZE COUNT RATE LEAD_IN DURATION PRODUCERS WORKERS HANDLERS
  * </pre>
  *
  * The reply is an error's text, or "ok", after which a job has MESSAGES TOTAL ELAPSED and each latency. Times are in
@@ -43,16 +44,32 @@ public class RocketLoad {
     static final int BATCH_BYTES = 128 << 10;
     static final int BATCHES_IN_FLIGHT = 32;
 
-    record Job(String topic, String group, int size, long count, long rate, long leadIn, long duration) {}
+    record Job(String topic, String group, int size, long count, long rate, long leadIn, long duration,
+            int producers, int workers, int handlers) {
+        static Job of(String[] w) {
+            return new Job(w[1], w[2], Integer.parseInt(w[3]), Long.parseLong(w[4]), Long.parseLong(w[5]),
+                    Long.parseLong(w[6]), Long.parseLong(w[7]), Integer.parseInt(w[8]), Integer.parseInt(w[9]),
+                    Integer.parseInt(w[10]));
+        }
+    }
+
+    interface Load {
+        String run(String[] request) throws Exception;
+    }
 
     final DefaultMQAdminExt admin = new DefaultMQAdminExt(TIMEOUT_MS);
     final DefaultMQProducer producer = new DefaultMQProducer("bench");
     volatile Throwable failure;
 
     public static void main(String[] args) throws Exception {
+        serve(() -> new RocketLoad()::run);
+    }
+
+    /** Responds to requests until the input ends. What the libraries print goes to the log. */
+    static void serve(Callable<Load> constructor) throws Exception {
         PrintStream replies = System.out;
         System.setOut(System.err);
-        RocketLoad load = new RocketLoad();
+        Load load = constructor.call();
         BufferedReader requests = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = requests.readLine()) != null; ) {
             try {
@@ -80,8 +97,7 @@ public class RocketLoad {
         if (w[0].equals("create")) {
             return create(w[1], Integer.parseInt(w[2]));
         }
-        Job job = new Job(w[1], w[2], Integer.parseInt(w[3]), Long.parseLong(w[4]), Long.parseLong(w[5]),
-                Long.parseLong(w[6]), Long.parseLong(w[7]));
+        Job job = Job.of(w);
         return switch (w[0]) {
             case "publish" -> publish(job);
             case "single" -> single(job);
@@ -102,11 +118,17 @@ public class RocketLoad {
 
     /** Retries until the name server knows the topic: the broker may be starting, or may have been suspended. */
     String create(String topic, int queues) throws Exception {
+        return retry(() -> {
+            admin.createAndUpdateTopicConfig(BROKER, new TopicConfig(topic, queues, queues));
+            admin.examineTopicRouteInfo(topic);
+            return "";
+        });
+    }
+
+    static <T> T retry(Callable<T> attempt) throws Exception {
         for (long began = System.currentTimeMillis(); ; Thread.sleep(200)) {
             try {
-                admin.createAndUpdateTopicConfig(BROKER, new TopicConfig(topic, queues, queues));
-                admin.examineTopicRouteInfo(topic);
-                return "";
+                return attempt.call();
             } catch (Exception e) {
                 if (System.currentTimeMillis() - began > 2 * TIMEOUT_MS) {
                     throw e;

@@ -71,3 +71,12 @@ func (d *driver) call(ctx context.Context, words ...any) ([]uint64, error) {
 	}
 	return numbers, nil
 }
+
+// durations converts the nanoseconds of a reply.
+func durations(numbers []uint64) []time.Duration {
+	list := make([]time.Duration, len(numbers))
+	for i, n := range numbers {
+		list[i] = time.Duration(n)
+	}
+	return list
+}

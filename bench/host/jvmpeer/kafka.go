@@ -127,6 +127,10 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		// By default, a transaction that begins while the previous one is completing waits for 20 ms.
 		"add.partitions.to.txn.retry.backoff.ms=1",
 		"group.initial.rebalance.delay.ms=0",
+		// A member of a share group learns its partitions from a heartbeat, by default after up to 5 s.
+		"group.share.min.heartbeat.interval.ms=100",
+		"group.share.heartbeat.interval.ms=100",
+		"group.share.assignment.interval.ms=0",
 		// A deleted topic's dirty pages must be dropped before another broker is measured.
 		"log.initial.task.delay.ms=100",
 		"log.segment.delete.delay.ms=100",

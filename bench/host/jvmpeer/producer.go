@@ -104,11 +104,7 @@ func (c javaClient) Run(ctx context.Context, job load.Job, progress *atomic.Uint
 func (c javaClient) run(ctx context.Context, job load.Job, d time.Duration) (load.Result, error) {
 	if job.Kind == load.Paced {
 		n, err := c.p.call(ctx, job.Kind, job.Rate, job.Messages(d))
-		latencies := make([]time.Duration, len(n))
-		for i := range n {
-			latencies[i] = time.Duration(n[i])
-		}
-		return load.Summarize(latencies, d), err
+		return load.Summarize(durations(n), d), err
 	}
 	n, err := c.p.call(ctx, job.Kind, int64(d))
 	if len(n) != 2 {

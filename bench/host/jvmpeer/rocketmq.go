@@ -51,13 +51,33 @@ func InstallRocketMQ() (version string, err error) {
 // It implements load.Client.
 type RocketMQ struct {
 	driver
-	broker int
+	options   Options
+	namespace namespace
+	classpath string
+	broker    int
 }
 
 // StartRocketMQ starts RocketMQ and waits until it serves. With flush, it flushes messages before it responds.
 func StartRocketMQ(ctx context.Context, o Options, flush bool) (*RocketMQ, error) {
-	r := &RocketMQ{driver: driver{processes: newProcesses(o.Log)}}
-	err := r.startAll(o, flush)
+	return startIsolated(ctx, o, flush, func(r *RocketMQ) error {
+		if err := r.startBroker("org.apache.rocketmq.broker.BrokerStartup", "-c", "broker.conf"); err != nil {
+			return err
+		}
+		return r.startClient("RocketLoad.java")
+	})
+}
+
+// startIsolated prepares the files and the namespace, calls start, and waits until the client can use the broker.
+func startIsolated(ctx context.Context, o Options, flush bool, start func(*RocketMQ) error) (*RocketMQ, error) {
+	jars, err := jvm.Jars(rocketPOM)
+	if err := errors.Join(err, writeRocketFiles(o.Dir, flush)); err != nil {
+		return nil, err
+	}
+	r := &RocketMQ{driver: driver{processes: newProcesses(o.Log)}, options: o, classpath: filepath.Join(jars, "*")}
+	r.namespace, err = newNamespace(r.processes)
+	if err == nil {
+		err = start(r)
+	}
 	if err == nil {
 		_, err = r.call(ctx, "await", flushDiskType(flush))
 	}
@@ -68,44 +88,38 @@ func StartRocketMQ(ctx context.Context, o Options, flush bool) (*RocketMQ, error
 	return r, nil
 }
 
-func (r *RocketMQ) startAll(o Options, flush bool) error {
-	jars, err := jvm.Jars(rocketPOM)
-	if err != nil {
-		return err
-	}
-	if err := writeRocketFiles(o.Dir, flush); err != nil {
-		return err
-	}
-	ns, err := newNamespace(r.processes)
-	if err != nil {
-		return err
-	}
-	java := func(flags []string, program ...string) *exec.Cmd {
-		cmd := ns.command(slices.Concat([]string{"java"}, flags, []string{
-			"--add-opens=java.base/java.nio=ALL-UNNAMED", "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
-			"--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED", "--add-opens=java.base/jdk.internal.ref=ALL-UNNAMED",
-			"-Duser.home=" + o.Dir, "-Drocketmq.home.dir=" + o.Dir, "-Djdk.net.hosts.file=hosts",
-			"-Drmq.logback.configurationFile=logback.xml", "-Drocketmq.namesrv.addr=127.0.0.1:9876",
-			"-Dtls.server.mode=disabled", "-cp", filepath.Join(jars, "*"),
-		}, program)...)
-		cmd.Dir = o.Dir
-		return cmd
-	}
-	names := java([]string{"-Xmx256m", "-XX:TieredStopAtLevel=1"}, "org.apache.rocketmq.namesrv.NamesrvStartup")
+func (r *RocketMQ) java(flags []string, program ...string) *exec.Cmd {
+	dir := r.options.Dir
+	cmd := r.namespace.command(slices.Concat([]string{"java"}, flags, []string{
+		"--add-opens=java.base/java.nio=ALL-UNNAMED", "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
+		"--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED", "--add-opens=java.base/jdk.internal.ref=ALL-UNNAMED",
+		"-Duser.home=" + dir, "-Drocketmq.home.dir=" + dir, "-Djdk.net.hosts.file=hosts",
+		"-Drmq.logback.configurationFile=logback.xml", "-Drocketmq.namesrv.addr=127.0.0.1:9876",
+		"-Dtls.server.mode=disabled", "-cp", r.classpath,
+	}, program)...)
+	cmd.Dir = dir
+	return cmd
+}
+
+// startBroker starts a name server, and the program that has the broker.
+func (r *RocketMQ) startBroker(program ...string) error {
+	names := r.java([]string{"-Xmx256m", "-XX:TieredStopAtLevel=1"}, "org.apache.rocketmq.namesrv.NamesrvStartup")
 	if err := r.start("RocketMQ's name server", names); err != nil {
 		return err
 	}
-	broker := java(slices.Concat(heap(o.HeapMiB), rocketFlags), "org.apache.rocketmq.broker.BrokerStartup",
-		"-c", "broker.conf")
+	broker := r.java(slices.Concat(heap(r.options.HeapMiB), rocketFlags), program...)
 	if err := r.start("RocketMQ's broker", broker); err != nil {
 		return err
 	}
 	r.broker = broker.Process.Pid
+	return nil
+}
 
+func (r *RocketMQ) startClient(program ...string) error {
 	// A consumer that misses its first rebalance would wait 20 s for the next.
-	client := java(append(heap(max(o.HeapMiB/2, 256)), "-XX:+UseParallelGC",
-		"-Drocketmq.client.rebalance.waitInterval=200", "-Drocketmq.client.rebalance.minInterval=50"), "RocketLoad.java")
-	return r.drive("RocketMQ's client", client)
+	flags := append(heap(max(r.options.HeapMiB/2, 256)), "-XX:+UseParallelGC",
+		"-Drocketmq.client.rebalance.waitInterval=200", "-Drocketmq.client.rebalance.minInterval=50")
+	return r.drive("RocketMQ's client", r.java(flags, program...))
 }
 
 func flushDiskType(flush bool) string {
@@ -154,7 +168,7 @@ func (r *RocketMQ) Run(ctx context.Context, job load.Job, progress *atomic.Uint6
 		return load.Result{}, errors.New("the RocketMQ driver does not send keys")
 	}
 	n, err := r.call(ctx, job.Kind, job.Topic.Name, "g"+job.Group, job.Size, job.Count, int64(job.Rate),
-		int64(job.LeadIn), int64(job.Duration))
+		int64(job.LeadIn), int64(job.Duration), max(1, job.Producers), job.Workers, job.Handlers)
 	if err != nil {
 		return load.Result{}, err
 	}
@@ -163,10 +177,8 @@ func (r *RocketMQ) Run(ctx context.Context, job load.Job, progress *atomic.Uint6
 	}
 	res := load.Result{Messages: n[0], Total: n[1], Elapsed: time.Duration(n[2])}
 	if len(n) > 3 {
-		res.Latency = load.NewHistogram()
-		for _, ns := range n[3:] {
-			load.Record(res.Latency, time.Duration(ns))
-		}
+		timed := load.Summarize(durations(n[3:]), res.Elapsed)
+		res.Latency, res.Overloaded = timed.Latency, timed.Overloaded && job.Rate > 0
 	}
 	progress.Add(res.Total)
 	return res, nil

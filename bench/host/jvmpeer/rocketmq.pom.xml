@@ -6,7 +6,7 @@
   <version>0</version>
   <packaging>pom</packaging>
   <properties>
-    <rocketmq.version>5.3.3</rocketmq.version>
+    <rocketmq.version>5.5.1</rocketmq.version>
   </properties>
   <dependencies>
     <dependency>
@@ -22,6 +22,11 @@
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-tools</artifactId>
+      <version>${rocketmq.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-proxy</artifactId>
       <version>${rocketmq.version}</version>
     </dependency>
   </dependencies>
