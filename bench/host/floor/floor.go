@@ -107,7 +107,8 @@ func (s *session) serve(ln net.Listener, path string) error {
 	run, flags := s.overwrite, os.O_WRONLY|unix.O_DSYNC
 	switch mode {
 	case Deliver:
-		if s.consumer, err = acceptConsumer(ln); err != nil {
+		s.consumer, err = acceptConsumer(ln)
+		if err != nil {
 			return err
 		}
 		defer s.consumer.socket.Close()
