@@ -158,6 +158,9 @@ func (e *Entrant) warmOnce(ctx context.Context, done map[string]Warmup, limit ti
 		}
 		windows = append(windows, w)
 		steady, rested := judge(windows)
+		if e.Row.Job.Kind == load.Work { // a short warm-up can look steady while the JVM is still compiling
+			steady = rested
+		}
 		e.Warmup = (Warmup{time.Since(began), !steady})
 		if rested {
 			break
