@@ -57,6 +57,7 @@ var (
 func All() []Cell {
 	return slices.Concat(
 		messagingCells(),
+		operationCells(),
 	)
 }
 

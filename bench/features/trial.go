@@ -13,7 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/bench/rows"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/stat"
-	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -123,9 +122,7 @@ func (t *Turn) checkedJob(ctx context.Context, a api, job load.Job) error {
 	if err := t.measureJob(ctx, a, job); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkLimit)
-	defer cancel()
-	return await.Poll(ctx, "the broker shows the work as done", func() error {
+	return awaitDone(ctx, func() error {
 		switch {
 		case job.Kind != load.Drain && job.Kind != load.Deliver:
 			return checkStored(ctx, c, t.Name, t.sample.Messages)
