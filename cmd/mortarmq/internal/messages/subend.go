@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-// --exit-empty polls the group's progress after each batch, at most every endPollMin. It also polls every endPollMax,
-// because other members acknowledge too.
+// --exit-empty polls the group's progress after each batch, at most every endPollMin. It then polls at growing intervals
+// of up to endPollMax, because the last acknowledgement may not have been committed yet, and other members acknowledge too.
 const (
 	endPollMin = 50 * time.Millisecond
 	endPollMax = time.Second
@@ -100,10 +100,12 @@ func (w *endWatch) watch(ctx context.Context) {
 	poll := time.NewTimer(endPollMin)
 	defer poll.Stop()
 	var failing time.Time
+	woken := time.Now()
 	for {
 		select {
 		case <-poll.C:
 		case <-w.poke:
+			woken = time.Now()
 		case <-ctx.Done():
 			return
 		}
@@ -125,12 +127,12 @@ func (w *endWatch) watch(ctx context.Context) {
 			w.done <- fmt.Errorf("--exit-empty: reading the group's progress from the admin port: %w", err)
 			return
 		}
+		poll.Reset(min(time.Since(woken), endPollMax))
 		select {
 		case <-time.After(endPollMin):
 		case <-ctx.Done():
 			return
 		}
-		poll.Reset(endPollMax)
 	}
 }
 
