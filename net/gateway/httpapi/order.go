@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/gateway/httpapi/internal/monitor"
 )
@@ -69,15 +70,15 @@ func (by order) rankGroup(g *stat.Group) ranked {
 	return by.rank(entry{g.Topic, g.Group}, figures{due: g.Due, lagMs: sortableLag(g.LagMs)})
 }
 
-// sortEntries takes the figures from the shared statistics, except those of the spread topics and their groups.
-func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry, spread listPage) error {
+// firstEntries returns the first n entries in order, and overwrites all. It takes the figures from the shared
+// statistics, except those of the spread topics and their groups.
+func (by order) firstEntries(ctx context.Context, m *monitor.Monitor, all []entry, n int, spread listPage) ([]entry, error) {
 	if by == byName {
-		slices.SortFunc(all, entry.compare)
-		return nil
+		return container.SortFirst(all, n, entry.compare), nil
 	}
 	census, err := m.Census(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	whole := map[entry]ranked{}
 	for i := range spread.topics {
@@ -90,17 +91,21 @@ func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry
 	}
 	list := make([]ranked, len(all))
 	for i, e := range all {
-		var ok bool
-		if list[i], ok = whole[e]; !ok {
-			t, g := census.Topics[e.topic], census.Groups[monitor.Name{Topic: e.topic, Group: e.group}]
-			list[i] = by.rank(e, figures{t.DiskBytes, t.Messages, g.Due, sortableLag(&g.LagMs)})
+		if r, ok := whole[e]; ok {
+			list[i] = r
+		} else if e.group == "" {
+			t := census.Topics[e.topic]
+			list[i] = by.rank(e, figures{diskBytes: t.DiskBytes, messages: t.Messages})
+		} else {
+			g := census.Groups[monitor.Name{Topic: e.topic, Group: e.group}]
+			list[i] = by.rank(e, figures{due: g.Due, lagMs: sortableLag(&g.LagMs)})
 		}
 	}
-	slices.SortFunc(list, ranked.compare)
+	list = container.SortFirst(list, n, ranked.compare)
 	for i, r := range list {
 		all[i] = r.entry
 	}
-	return nil
+	return all[:len(list)], nil
 }
 
 // sortPage sorts by the page's own figures, which are newer than the shared statistics.

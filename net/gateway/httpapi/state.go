@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -35,7 +34,10 @@ type listPage struct {
 }
 
 func (e entry) compare(o entry) int {
-	return cmp.Or(strings.Compare(e.group, o.group), strings.Compare(e.topic, o.topic))
+	if e.group != o.group {
+		return strings.Compare(e.group, o.group)
+	}
+	return strings.Compare(e.topic, o.topic)
 }
 
 // snapshotPage returns one page of the topics or groups that q asks for and the caller may see. Collecting statistics pauses delivery, so a
@@ -71,11 +73,12 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by orde
 	all = slices.DeleteFunc(all, func(e entry) bool {
 		return (!strings.Contains(e.topic, p.Contains) && !strings.Contains(e.group, p.Contains)) || !who.sees(e.topic, e.group)
 	})
-	if err := by.sortEntries(ctx, a.monitor, all, out); err != nil {
+	first, err := by.firstEntries(ctx, a.monitor, all, min(p.Offset, len(all))+p.Limit, out)
+	if err != nil {
 		return out, err
 	}
 	wanted := map[entry]bool{}
-	for _, e := range page(all, p) {
+	for _, e := range page(first, p) {
 		wanted[e] = true
 	}
 	q.Filter = &coord.Filter{Keep: func(topic, group string) bool { return wanted[entry{topic, group}] && !base.Placement.Spans(topic) }}

@@ -87,7 +87,7 @@ func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any)
 		if s, ok := v.(scoped); ok {
 			s.setCluster(r.cluster)
 		}
-		if err := json.Unmarshal(r.body, v); err != nil {
+		if err := json.Unmarshal(r.body, destinationOf(v)); err != nil {
 			return exit.Refusedf("%s is not a compatible MortarMQ admin port: %w", r.host, err)
 		}
 		return nil

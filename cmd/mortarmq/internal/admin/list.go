@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"net/url"
 	"slices"
 
@@ -19,8 +18,15 @@ type Listing[T any] struct {
 	stale string
 }
 
-func (l *Listing[T]) UnmarshalJSON(text []byte) error {
-	return json.Unmarshal(text, &l.Rows)
+func (l *Listing[T]) rows() any { return &l.Rows }
+
+// destinationOf returns the part of v that a response describes. An UnmarshalJSON method of Listing would have a long
+// list scanned four times instead of twice.
+func destinationOf(v any) any {
+	if l, ok := v.(interface{ rows() any }); ok {
+		return l.rows()
+	}
+	return v
 }
 
 // PrintListing prints each element of l as a row, and reports what l lacks.
