@@ -23,8 +23,12 @@ import (
 // viaCommand names the command line. Its times include the start of the process.
 const viaCommand = "cli"
 
-// emptyJob is the command of a job.
-const emptyJob = "true"
+const (
+	// emptyJob is the command of a job.
+	emptyJob = "true"
+	// leastCommands is the smallest number of jobs in a turn.
+	leastCommands = 100
+)
 
 // runProgram waits for cmd, whose output goes to out. An error has the program's standard error.
 func runProgram(cmd *exec.Cmd, out io.Writer) error {
@@ -120,45 +124,40 @@ func command(args ...string) Work {
 	}}
 }
 
-// leastPiped is how many bytes pub and sub get at least, so that their start is a small part of their time.
-const leastPiped = 32 << 20
+// leastPiped is how many lines pub and sub get at least, so that their start is a small part of their time.
+const leastPiped = 300_000
 
 // pubLines publishes the lines of a file.
-func pubLines(size int) Work {
-	return withTopic(viaCommand, func(ctx context.Context, t *Turn, c *client.Client) error {
-		count, file := t.storable(size, uint64(leastPiped/size)), filepath.Join(t.Dir, "lines")
-		line := append(bytes.Repeat([]byte{'x'}, size), '\n')
-		if err := os.WriteFile(file, bytes.Repeat(line, int(count)), 0o600); err != nil {
-			return err
-		}
-		if err := t.measureOnce(size, count, func() error { return t.mortarmq(ctx, nil, "pub", t.Name, "--file", file) }); err != nil {
-			return err
-		}
-		return awaitDone(ctx, func() error { return checkStored(ctx, c, t.Name, count) })
-	})
-}
+var pubLines = withTopic(viaCommand, func(ctx context.Context, t *Turn, c *client.Client) error {
+	count, file := t.storable(smallSize, leastPiped), filepath.Join(t.Dir, "lines")
+	line := append(bytes.Repeat([]byte{'x'}, smallSize), '\n')
+	if err := os.WriteFile(file, bytes.Repeat(line, int(count)), 0o600); err != nil {
+		return err
+	}
+	if err := t.measureOnce(smallSize, count, func() error { return t.mortarmq(ctx, nil, "pub", t.Name, "--file", file) }); err != nil {
+		return err
+	}
+	return awaitDone(ctx, func() error { return checkStored(ctx, c, t.Name, count) })
+})
 
 // subLines prints a backlog into a pipe.
-func subLines(size int, flags ...string) Work {
-	return withTopic(viaCommand, func(ctx context.Context, t *Turn, _ *client.Client) error {
-		count := t.storable(size, uint64(leastPiped/size))
-		if err := t.store(ctx, size, count); err != nil {
-			return err
-		}
-		var printed byteCounter
-		args := append([]string{"sub", t.Name, "--exit-empty"}, flags...)
-		err := t.measureOnce(size, count, func() error { return t.mortarmq(ctx, &printed, args...) })
-		if want := count * uint64(size+1); err == nil && uint64(printed) != want {
-			return fmt.Errorf("sub printed %d bytes, want %d", printed, want)
-		}
+var subLines = withTopic(viaCommand, func(ctx context.Context, t *Turn, _ *client.Client) error {
+	count := t.storable(smallSize, leastPiped)
+	if err := t.store(ctx, smallSize, count); err != nil {
 		return err
-	})
-}
+	}
+	var printed byteCounter
+	err := t.measureOnce(smallSize, count, func() error { return t.mortarmq(ctx, &printed, "sub", t.Name, "--group", t.Name, "--exit-empty") })
+	if want := count * (smallSize + 1); err == nil && uint64(printed) != want {
+		return fmt.Errorf("sub printed %d bytes, want %d", printed, want)
+	}
+	return err
+})
 
 // subExec works off a queue, with a command for each job.
 func subExec(workers int) Work {
 	return withTopic(viaCommand, func(ctx context.Context, t *Turn, c *client.Client) error {
-		count := t.storable(smallSize, leastStored)
+		count := t.storable(smallSize, leastCommands)
 		if err := t.store(ctx, smallSize, count); err != nil {
 			return err
 		}
@@ -176,7 +175,7 @@ func subExec(workers int) Work {
 // shells runs the command of subExec without a broker.
 func shells(workers int) Work {
 	return Work{Via: "sh alone", Run: func(ctx context.Context, t *Turn) error {
-		count := t.storable(smallSize, leastStored)
+		count := t.storable(smallSize, leastCommands)
 		return t.measureOnce(smallSize, count, func() error {
 			var group errgroup.Group
 			group.SetLimit(workers)

@@ -13,11 +13,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/backup"
 )
 
-// backedUp returns a setup with half of Settings.BacklogBytes in one topic, and a backup of it.
+// backedUp returns a setup with a third of Settings.BacklogBytes in one topic, and a backup of it.
 func backedUp(name string, partitions, size int) *Setup {
 	return &Setup{Name: name, Prepare: func(ctx context.Context, t *Turn) error {
 		job := load.Job{Kind: load.Publish, Topic: load.Topic{Name: t.Name, Partitions: partitions}, Size: size}
-		job.Count, job.Keyed = uint64(max(1, int(t.Settings.BacklogBytes)/2/size)), true
+		job.Count, job.Keyed = uint64(max(1, int(t.Settings.BacklogBytes)/3/size)), true
 		library := t.goClient(true)
 		if err := library.Create(ctx, job.Topic); err != nil {
 			return err

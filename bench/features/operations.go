@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/load"
 	"github.com/mortarmq/mortarmq/bench/rows"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // longRounds is for the cells whose turns take a second or more.
@@ -40,7 +39,7 @@ func operationCells() []Cell {
 }
 
 func scriptCells() []Cell {
-	largeBatches, backlog := load.Job{Kind: load.Publish, Size: largeSize}, load.Job{Kind: load.Drain, Size: smallSize}
+	backlog := load.Job{Kind: load.Drain, Size: smallSize}
 	fewWorkers := oneWorker
 	fewWorkers.Handlers = few
 	python := func(variation string, job load.Job) pair {
@@ -53,76 +52,57 @@ func scriptCells() []Cell {
 		cellsOf(Cell{Feature: "publish", Figure: Rate, Rounds: longRounds},
 			python("1-caller", oneCaller), python("batches", batches),
 			javaScript("1-caller", oneCaller), javaScript("64-callers", manyCallers)),
-		cellsOf(Cell{Feature: "publish", Figure: Bytes, Rounds: longRounds},
-			python("256k", largeBatches), javaScript("256k", largeCallers)),
 		cellsOf(Cell{Feature: "backlog", Figure: Rate, Rounds: longRounds}, python("100b", backlog)),
 		cellsOf(Cell{Feature: "jobs", Figure: Rate, Rounds: longRounds},
 			javaScript("1-worker", oneWorker), javaScript("8-workers", fewWorkers)))
 }
 
 func commandCells() []Cell {
-	reading := func(size int) Work { return viaGoBatches.work(load.Job{Kind: load.Drain, Size: size}) }
+	reading := viaGoBatches.work(load.Job{Kind: load.Drain, Size: smallSize})
 	return slices.Concat(
-		cellsOf(Cell{Feature: "publish", Figure: Rate},
+		cellsOf(Cell{Feature: "publish", Figure: Rate, Rounds: longRounds},
 			pair{"1-message", command("pub", emptyTopic, "hello").on(withMessages), startFloor},
-			pair{"batches", pubLines(smallSize), goBatchesFloor}),
-		cellsOf(Cell{Feature: "publish", Figure: Bytes}, pair{"256k", pubLines(largeSize), viaGo.work(largeCallers)}),
-		cellsOf(Cell{Feature: "backlog", Figure: Rate, Rounds: longRounds},
-			pair{"100b", subLines(smallSize, "--group", "readers"), reading(smallSize)},
-			pair{"no-group", subLines(smallSize), reading(smallSize)}),
-		cellsOf(Cell{Feature: "backlog", Figure: Bytes, Rounds: longRounds},
-			pair{"256k", subLines(largeSize, "--group", "readers"), reading(largeSize)}),
-		cellsOf(Cell{Feature: "jobs", Figure: Rate},
+			pair{"batches", pubLines, goBatchesFloor}),
+		cellsOf(Cell{Feature: "backlog", Figure: Rate, Rounds: longRounds}, pair{"100b", subLines, reading}),
+		cellsOf(Cell{Feature: "jobs", Figure: Rate, Rounds: longRounds},
 			pair{"1-worker", subExec(1), shells(1)},
 			pair{"8-workers", subExec(few), shells(few)}))
 }
 
 func redriveCells() []Cell {
 	stream := viaGo.work(load.Job{Kind: load.Stream, Size: smallSize}).named("go, publish and read")
-	return cellsOf(Cell{Feature: "redrive", Figure: Rate},
-		pair{"100b", redrive(viaCommand, redriveWithCommand), stream},
-		pair{"100b", redrive(viaConsole, redriveWithRoute), stream})
+	return []Cell{{"redrive", "100b", redrive, stream, Rate, longRounds}}
 }
 
 // queryCells count requests, which one caller makes in turn.
 func queryCells() []Cell {
 	indexed, scan := find(indexedTopic), find(plainTopic)
-	const search, topic = "/find?key=" + soughtKey, "/topics/" + plainTopic
+	const topic = "/topics/" + plainTopic
 	route := func(path string) Work { return get(path).on(withMessages) }
 	return slices.Concat(
 		cellsOf(Cell{Feature: "find", Figure: Rate},
 			pair{"index", indexed, goPublishFloor},
-			pair{"index", route("/topics/" + indexedTopic + search), indexed},
-			pair{"index", command("find", indexedTopic, "--key", soughtKey).on(withMessages), startFloor},
+			pair{"index", route("/topics/" + indexedTopic + "/find?key=" + soughtKey), indexed},
 			pair{"scan", scan, read(plainTopic, 0).named("go, read all")},
-			pair{"scan", route(topic + search), scan},
 			pair{"scan", command("find", plainTopic, "--key", soughtKey).on(withMessages), scan}),
 		cellsOf(Cell{Feature: "show", Figure: Rate},
 			pair{"cluster", route("/cluster"), emptyGetFloor},
-			pair{"topic", route(topic), emptyGetFloor},
 			pair{"group", route(topic + "/groups/" + idleGroup), emptyGetFloor},
 			pair{"messages", route(topic + "/messages?limit=50"), read(plainTopic, pageLength).named("go, read a page")},
 			pair{"dead-letters", route("/dead-letters/" + failedGroup + "?limit=50"),
 				read(plainTopic, pageLength).named("go, read a page")}))
 }
 
-// listCells count whole lists, except for the console's first pages.
+// listCells count whole lists, except for the console's first page.
 func listCells() []Cell {
-	topics, groups := list(protocol.ListTopics), list(protocol.ListGroups)
-	page := func(path string) Work { return get(path + "&limit=50").on(withManyTopics) }
 	return cellsOf(Cell{Feature: "list", Figure: Rate, Rounds: longRounds},
-		pair{"10k-topics", listMetadata.on(withManyTopics), topics},
-		pair{"10k-topics", command("topics", "list").on(withManyTopics), topics},
-		pair{"10k-topics", getAllPages("/topics").on(withManyTopics), topics},
-		pair{"10k-groups", command("groups", "list").on(withManyTopics), groups},
-		pair{"topics-page", page("/topics?sort=name"), emptyGetFloor},
-		pair{"groups-page", page("/groups?sort=due"), emptyGetFloor})
+		pair{"10k-topics", command("topics", "list").on(withManyTopics), listTopics},
+		pair{"10k-topics", getAllPages("/topics").on(withManyTopics), listTopics},
+		pair{"first-page", get("/topics?limit=50").on(withManyTopics), emptyGetFloor})
 }
 
 func copyCells() (cells []Cell) {
-	for _, s := range []*Setup{
-		backedUp("256k", 2, largeSize), backedUp("100b", 2, smallSize), backedUp("1k-partitions", 1000, smallSize),
-	} {
+	for _, s := range []*Setup{backedUp("256k", 2, largeSize), backedUp("500-partitions", 500, smallSize)} {
 		cells = append(cells,
 			Cell{"backup", s.Name, takeBackup.on(s), copyAndSync.on(s), Bytes, longRounds},
 			Cell{"restore", s.Name, restoreBackup.on(s), copyAndSync.on(s), Bytes, longRounds})

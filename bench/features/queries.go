@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/bench/load"
@@ -40,8 +38,7 @@ const (
 )
 
 var (
-	withMessages = &Setup{Name: "messages", Prepare: withClient("", storeMessages).Run}
-	// withManyTopics has a group in each topic.
+	withMessages   = &Setup{Name: "messages", Prepare: withClient("", storeMessages).Run}
 	withManyTopics = &Setup{Name: "many-topics", Prepare: createManyTopics}
 )
 
@@ -71,10 +68,7 @@ func createManyTopics(ctx context.Context, t *Turn) error {
 	var created atomic.Int32
 	creator := withClient("", func(ctx context.Context, _ *Turn, c *client.Client) (err error) {
 		for n := created.Add(1); n <= manyTopics && err == nil; n = created.Add(1) {
-			name := fmt.Sprintf("topic-%05d", n)
-			if _, err = c.Declare(ctx, name, client.DeclareOptions{Partitions: 1}); err == nil {
-				_, err = c.DeclareGroup(ctx, name, idleGroup, client.GroupOptions{})
-			}
+			_, err = c.Declare(ctx, fmt.Sprintf("topic-%05d", n), client.DeclareOptions{Partitions: 1})
 		}
 		return err
 	})
@@ -90,16 +84,12 @@ func query(least int, ask func(context.Context, *client.Client) (int, error)) Wo
 	return withClient(viaGo.name, func(ctx context.Context, t *Turn, c *client.Client) error {
 		return t.measureCalls(func() error {
 			n, err := ask(ctx, c)
-			return atLeast(least, n, err)
+			if err == nil && n < least {
+				return fmt.Errorf("got %d results, want %d or more", n, least)
+			}
+			return err
 		})
 	})
-}
-
-func atLeast(least, results int, err error) error {
-	if err == nil && results < least {
-		return fmt.Errorf("got %d results, want %d or more", results, least)
-	}
-	return err
 }
 
 func find(topic string) Work {
@@ -130,48 +120,25 @@ func read(topic string, count uint64) Work {
 	}).on(withMessages)
 }
 
-// list requests every page of a list, as package client/admin does.
-func list(what protocol.StatsList) Work {
-	return query(manyTopics, func(ctx context.Context, c *client.Client) (n int, err error) {
-		for q, more := (protocol.Stats{List: what}), true; more; {
-			var page stat.Listing
-			text, err := c.ShareStats(ctx, q)
-			if err == nil {
-				err = json.Unmarshal(text, &page)
-			}
-			if err != nil {
-				return n, err
-			}
-			for _, t := range page.Topics {
-				q.AfterTopic = t.Name
-			}
-			for _, g := range page.Groups {
-				q.AfterTopic, q.AfterGroup = g.Topic, g.Group
-			}
-			n, more = n+len(page.Topics)+len(page.Groups), page.More
+// listTopics requests every page of the list, as package client/admin does.
+var listTopics = query(manyTopics, func(ctx context.Context, c *client.Client) (n int, err error) {
+	for q, more := (protocol.Stats{List: protocol.ListTopics}), true; more; {
+		var page stat.Listing
+		text, err := c.ShareStats(ctx, q)
+		if err == nil {
+			err = json.Unmarshal(text, &page)
 		}
-		return n, nil
-	}).on(withManyTopics)
-}
-
-var listMetadata = Work{Via: viaFranz.name, Run: func(ctx context.Context, t *Turn) error {
-	c, err := kgo.NewClient(kgo.SeedBrokers(t.Node.KafkaAddr))
-	if err != nil {
-		return err
+		if err != nil || len(page.Topics) == 0 {
+			return n, err
+		}
+		n, more, q.AfterTopic = n+len(page.Topics), page.More, page.Topics[len(page.Topics)-1].Name
 	}
-	defer c.Close()
-	return t.measureCalls(func() error {
-		metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c)
-		if err != nil {
-			return err
-		}
-		return atLeast(manyTopics, len(metadata.Topics), nil)
-	})
-}}
+	return n, nil
+}).on(withManyTopics)
 
-// request calls a route of the HTTP API. It decodes the response into result, unless that is nil.
-func (t *Turn) request(ctx context.Context, method, route string, result any) error {
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+t.Node.AdminAddr+"/api/v1"+route, nil)
+// request reads a route of the HTTP API.
+func (t *Turn) request(ctx context.Context, route string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+t.Node.AdminAddr+"/api/v1"+route, nil)
 	if err != nil {
 		return err
 	}
@@ -180,11 +147,8 @@ func (t *Turn) request(ctx context.Context, method, route string, result any) er
 		return err
 	}
 	body, err := io.ReadAll(resp.Body)
-	switch err = errors.Join(err, resp.Body.Close()); {
-	case err == nil && resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("%s %s: %s: %s", method, route, resp.Status, body)
-	case err == nil && result != nil:
-		return json.Unmarshal(body, result)
+	if err = errors.Join(err, resp.Body.Close()); err == nil && resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s: %s", route, resp.Status, body)
 	}
 	return err
 }
@@ -192,7 +156,7 @@ func (t *Turn) request(ctx context.Context, method, route string, result any) er
 // get counts the requests for a route.
 func get(route string) Work {
 	return Work{Via: viaConsole, Run: func(ctx context.Context, t *Turn) error {
-		return t.measureCalls(func() error { return t.request(ctx, http.MethodGet, route, nil) })
+		return t.measureCalls(func() error { return t.request(ctx, route) })
 	}}
 }
 
@@ -201,7 +165,7 @@ func getAllPages(route string) Work {
 	return Work{Via: viaConsole, Run: func(ctx context.Context, t *Turn) error {
 		return t.measureCalls(func() (err error) {
 			for offset := 0; offset < manyTopics && err == nil; offset += longestPage {
-				err = t.request(ctx, http.MethodGet, fmt.Sprintf("%s?offset=%d&limit=%d", route, offset, longestPage), nil)
+				err = t.request(ctx, fmt.Sprintf("%s?offset=%d&limit=%d", route, offset, longestPage))
 			}
 			return err
 		})

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -15,43 +14,24 @@ import (
 // The bounds of a redrive's count. Making the dead letters takes longer than redriving them.
 const leastRedriven, mostRedriven = 5000, 20_000
 
-// redriveResult is what a redrive reports.
-type redriveResult struct{ Redriven uint64 }
-
-// redriver redrives the group that has the turn's name.
-type redriver func(context.Context, *Turn) (redriveResult, error)
-
-func redriveWithCommand(ctx context.Context, t *Turn) (res redriveResult, err error) {
-	var out bytes.Buffer
-	if err = t.mortarmq(ctx, &out, "dlq", "redrive", t.Name, "--json"); err == nil {
-		err = json.Unmarshal(out.Bytes(), &res)
+var redrive = withTopic(viaCommand, func(ctx context.Context, t *Turn, c *client.Client) error {
+	count := t.Count(leastRedriven, mostRedriven)
+	if err := t.storeDeadLetters(ctx, c, t.Name, count); err != nil {
+		return err
 	}
-	return res, err
-}
+	var out bytes.Buffer
+	var result struct{ Redriven uint64 }
+	err := t.measureOnce(smallSize, count, func() error { return t.mortarmq(ctx, &out, "dlq", "redrive", t.Name, "--json") })
+	if err == nil {
+		err = json.Unmarshal(out.Bytes(), &result)
+	}
+	if err == nil && result.Redriven != count {
+		err = fmt.Errorf("%d of %d dead letters were redriven", result.Redriven, count)
+	}
+	return errors.Join(err, c.DeleteTopic(ctx, protocol.DLQPrefix+t.Name))
+})
 
-func redriveWithRoute(ctx context.Context, t *Turn) (res redriveResult, err error) {
-	err = t.request(ctx, http.MethodPost, "/dead-letters/"+t.Name+"/redrive", &res)
-	return res, err
-}
-
-func redrive(via string, run redriver) Work {
-	return withTopic(via, func(ctx context.Context, t *Turn, c *client.Client) error {
-		count := t.Count(leastRedriven, mostRedriven)
-		if err := t.storeDeadLetters(ctx, c, t.Name, count); err != nil {
-			return err
-		}
-		err := t.measureOnce(smallSize, count, func() error {
-			res, err := run(ctx, t)
-			if err == nil && res.Redriven != count {
-				return fmt.Errorf("%d of %d dead letters were redriven", res.Redriven, count)
-			}
-			return err
-		})
-		return errors.Join(err, c.DeleteTopic(ctx, protocol.DLQPrefix+t.Name))
-	})
-}
-
-// storeDeadLetters publishes count messages to the turn's topic, and has a new group fail each for good.
+// storeDeadLetters publishes count messages to the turn's topic, and has a new group fail each permanently.
 func (t *Turn) storeDeadLetters(ctx context.Context, c *client.Client, group string, count uint64) error {
 	if err := t.store(ctx, smallSize, count); err != nil {
 		return err
