@@ -86,10 +86,11 @@ func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 		check.Ordered: strconv.FormatBool(g.kind == orderedGroup || g.byKey),
 		shared:        strconv.FormatBool(g.kind == sharedGroup),
 	}
-	args := []string{
-		"groups", "create", g.name, "--topic", topic, "--lease", g.lease.String(),
+	settings := []string{
+		g.name, "--topic", topic, "--lease", g.lease.String(),
 		"--max-attempts", values[maxAttempts], "--retry", g.retryDelays(),
 	}
+	args := append([]string{"groups", "create"}, settings...)
 	if g.kind != plainGroup {
 		args = append(args, "--"+string(g.kind))
 	}
@@ -97,7 +98,11 @@ func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 		args = append(args, "--ordered")
 	}
 	return retry(ctx, "creating "+g.name, func() error {
-		if !a.request(ctx, g.name, values, args...) {
+		told := a.request(ctx, g.name, values, args...)
+		if !told && g.outlivesATopic { // a share group's running member creates the work queue with default settings
+			told = a.request(ctx, g.name, values, append([]string{"groups", "update"}, settings...)...)
+		}
+		if !told {
 			return errors.New("neither confirmed nor described; see run.log")
 		}
 		a.rec.groupCreated(g.name)

@@ -90,6 +90,11 @@ var goClient = &driver{
 	command: goDriver,
 }
 
+var httpClient = &driver{
+	name: "http", port: adminPort, features: consumes | delays | rejects | spreads | remoteLeases,
+	promises: viaGateway, command: goDriver,
+}
+
 var drivers = []*driver{
 	goClient,
 	{
@@ -100,10 +105,7 @@ var drivers = []*driver{
 		name: "cli", port: clientPort, features: consumes | delays | spreads | costly, promises: singleShot,
 		produce: choices{"compression": codecs}, consume: choices{"concurrency": concurrency}, command: goDriver,
 	},
-	{
-		name: "http", port: adminPort, features: consumes | delays | rejects | spreads | remoteLeases,
-		promises: viaGateway, command: goDriver,
-	},
+	httpClient,
 	{
 		name: "js", port: webSocketPort, features: consumes | delays | needsAllNodes | external,
 		promises: cautious, consume: choices{"concurrency": concurrency},

@@ -52,6 +52,9 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	if slices.Contains(events, leaderStalls) {
 		plan.AddStalls()
 	}
+	if slices.Contains(events, heldInARecreate) {
+		plan.AddGateways()
+	}
 	if slices.Contains(events, olderNodes) {
 		testsize.Invasive(t)
 		if _, err := output(t.Context(), programs.root, "git", "cat-file", "-e", oldestPeerRelease); err != nil {

@@ -65,6 +65,8 @@ type Plan struct {
 	racks bool
 	// kafkaHome is set if Kafka clients use a spread topic; see kafkahome.go.
 	kafkaHome *kafkaHomePlan
+	// gateways is set if the plan has further clients of every gateway; see gateways.go.
+	gateways *gatewayPlan
 	// required are the events that a test needs from the run; see required.go.
 	required []event
 
@@ -82,6 +84,8 @@ type clientPlan struct {
 	options map[string]string
 	// viaFollower gives it only the address of a node that follows when it starts.
 	viaFollower bool
+	// user, if set, is another client, whose token it shares.
+	user string
 }
 
 type groupKind string
@@ -108,6 +112,8 @@ type groupPlan struct {
 	midway, implicit bool
 	// late groups get their workers only after the last step.
 	late bool
+	// outlivesATopic is set if its workers run before the topic is recreated; see recreation.go.
+	outlivesATopic bool
 	// byKey gives a shared group order per key.
 	byKey bool
 	// attended groups retry a message only when the operator asks; see interventions.go.
@@ -243,7 +249,8 @@ func (p *Plan) featuredDriver() *driver {
 }
 
 func (p *Plan) newClient(d dice, driver *driver, options choices) clientPlan {
-	c := clientPlan{driver, map[string]string{}, p.nodes > 1 && !driver.has(needsAllNodes) && d.chance(30)}
+	c := clientPlan{driver: driver, options: map[string]string{}}
+	c.viaFollower = p.nodes > 1 && !driver.has(needsAllNodes) && d.chance(30)
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		c.options[name] = oneOf(d, options[name]...)
 	}
@@ -393,6 +400,9 @@ func (p *Plan) String() string {
 	}
 	if p.imports {
 		fmt.Fprintln(&b, "an import with gaps")
+	}
+	if p.gateways != nil {
+		fmt.Fprintf(&b, "an earlier topic of the same name, with %d partitions\n", p.gateways.earlierPartitions)
 	}
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s%s%s%s\n", producer.name, producer.clientPlan,

@@ -46,6 +46,9 @@ func (p *producer) start() {
 		case "pipelined":
 			p.rec.update(func(*check.History) { p.rec.events[pipelined]++ })
 			return nil
+		case "raw":
+			p.rec.update(func(*check.History) { p.rec.events[rawPublishes]++ })
+			return nil
 		}
 		return p.answered(open, fields)
 	})
@@ -81,6 +84,14 @@ func (p *producer) send(b burst) {
 		}
 		p.session.say("send", m.ID(), m.Key, m.Header, millis(m.Delay), decision, m.Value)
 	}
+}
+
+// sendUnrecorded sends a message that is no part of the history. The recorder guards its outcome.
+func (p *producer) sendUnrecorded(m *check.Message) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.open[m.ID()] = m
+	p.session.say("send", m.ID(), m.Key, m.Header, "0", "", m.Value)
 }
 
 var failures = []check.Outcome{check.Refused, check.Declined, check.Failed, check.Leaderless}

@@ -22,14 +22,7 @@ func (p *Plan) addRocketMQ(d dice) {
 	if p.backlog || !d.chance(35) {
 		return
 	}
-	p.addProducer(d, rocketProducer)
-	producer := p.producers[len(p.producers)-1]
-	p.addWaves(d, producer)
-	for _, b := range slices.Concat(producer.waves...) {
-		for i := range b {
-			b[i].Delay = when(b[i].Key == "", b[i].Delay) // the protocol has no delayed FIFO messages
-		}
-	}
+	producer := p.addLateProducer(d, rocketProducer)
 	g := p.addGroup(d, rocketPushConsumer)
 	second := oneOf(d, rocketSimpleConsumer, rocketSimpleConsumer, rocketPushConsumer, goClient)
 	g.kind, g.byKey = sharedGroup, d.chance(75)
@@ -38,6 +31,21 @@ func (p *Plan) addRocketMQ(d dice) {
 		g.special[messageID(producer.name, d.between(1, 20))] = crashes
 	}
 	p.addFailures(d, g)
+}
+
+// addLateProducer adds a producer with its messages, after addTraffic.
+func (p *Plan) addLateProducer(d dice, driver *driver) *producerPlan {
+	p.addProducer(d, driver)
+	producer := p.producers[len(p.producers)-1]
+	p.addWaves(d, producer)
+	if driver == rocketProducer {
+		for _, b := range slices.Concat(producer.waves...) {
+			for i := range b {
+				b[i].Delay = when(b[i].Key == "", b[i].Delay) // the protocol has no delayed FIFO messages
+			}
+		}
+	}
+	return producer
 }
 
 func (p *Plan) usesRocketMQ() bool {

@@ -235,11 +235,21 @@ func (r *run) setUp(ctx context.Context) error {
 			return err
 		}
 	}
+	for _, g := range r.plan.groups {
+		r.workers[g] = newWorkers(r.plan, g, r.sessions)
+	}
+	for _, plan := range r.plan.producers {
+		p := &producer{producerPlan: plan, sessions: r.sessions, rec: r.rec, checkers: r.workers[r.plan.checkers()]}
+		r.producers = append(r.producers, p)
+	}
+	earlier := newEarlierTopic(r)
+	if err := earlier.useAndDelete(ctx); err != nil {
+		return err
+	}
 	if err := r.admin.createTopic(ctx, r.plan); err != nil {
 		return err
 	}
 	for _, g := range r.plan.groups {
-		r.workers[g] = newWorkers(r.plan, g, r.sessions)
 		if g.native() && !g.midway {
 			if err := r.admin.createGroup(ctx, g); err != nil {
 				return err
@@ -250,15 +260,16 @@ func (r *run) setUp(ctx context.Context) error {
 				return err
 			}
 		}
-		if !g.midway && !g.late {
+		if !g.midway && !g.late && !g.outlivesATopic {
 			r.workers[g].start()
 		}
 	}
-	for _, plan := range r.plan.producers {
-		p := &producer{producerPlan: plan, sessions: r.sessions, rec: r.rec, checkers: r.workers[r.plan.checkers()]}
-		p.start()
-		r.producers = append(r.producers, p)
+	for _, p := range r.producers {
+		if !r.plan.gateways.hasProducer(p.producerPlan) {
+			p.start()
+		}
 	}
+	earlier.finishJobs()
 	return nil
 }
 

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +71,7 @@ func (ss *sessions) start(name, role, group string, c clientPlan, listen listene
 	args := slices.Concat([]string{
 		role, "server=" + strings.Join(servers, ","), "topic=" + topic, "group=" + group,
 		"mortarmq=" + ss.site.programs.path("mortarmq"),
-	}, c.arguments(), options, ss.site.security.driverOptions(name))
+	}, c.arguments(), options, ss.site.security.driverOptions(cmp.Or(c.user, name)))
 	ss.rec.log.Printf("starting %s: %s", s.name, strings.Join(args, " "))
 	if err := ss.launch(s, args, &pulse{rec: ss.rec, name: s.name, group: group}, listen); err != nil {
 		ss.rec.incident(check.Broken, fmt.Errorf("starting %s: %w", s.name, err))

@@ -35,6 +35,12 @@ const (
 	rocketSends event = "RocketMQ sends"
 	rocketJobs  event = "RocketMQ jobs"
 
+	httpSends       event = "HTTP publishes"
+	rawPublishes    event = "raw HTTP publishes"
+	httpJobs        event = "HTTP jobs"
+	ackedInReceive  event = "jobs acknowledged in a receive"
+	heldInARecreate event = "jobs held while their topic was recreated"
+
 	retriedNow      event = "messages retried by the operator"
 	deadLetteredNow event = "messages dead-lettered by the operator"
 
@@ -100,6 +106,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		t.count(declined, m.Outcome == check.Declined)
 		t.count(kafkaInDoubt, endsTransaction && !confirmed)
 		t.count(rocketSends, confirmed && strings.HasSuffix(m.Producer.Name, rocketProducer.name))
+		t.count(httpSends, confirmed && strings.HasSuffix(m.Producer.Name, httpClient.name))
 		published := confirmed && (m.Decision == check.NoTransaction || m.Decision == check.Commit)
 		t.count(compactedAway, p.compacted && !p.mayTrim() && len(h.Rollbacks) == 0 && published && !stored[m.ID()])
 	}
@@ -107,6 +114,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		g := p.groups[slices.IndexFunc(p.groups, func(g *groupPlan) bool { return g.name == j.Group })]
 		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
 		t.count(shareJobs, strings.HasSuffix(j.Worker, shareWorker.name))
+		t.count(httpJobs, strings.HasSuffix(j.Worker, httpClient.name))
 		t.count(assignedJobs, g.assignsOnServer())
 		t.count(secondaryJobs, p.offsetsHome(g) != "" && h.Homes[j.At.Partition] == replicaGroupName(1))
 		t.count(delayedThroughAShift, g.native() && j.Key == delayedKey)

@@ -26,6 +26,8 @@ type workers struct {
 	// release ends the job that hogs its worker.
 	release func()
 	hogging context.Context
+	// earlier is set if the workers begin with a topic that is then recreated.
+	earlier *earlierTopic
 
 	mu sync.Mutex
 	// current has the newest session of each of the plan's workers, once they have started.
@@ -171,12 +173,16 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 		w.rec.update(func(*check.History) {
 			if j := s.jobs[token]; j != nil {
 				j.Acknowledged = w.rec.now()
+				w.rec.events.count(ackedInReceive, slices.Contains(fields, "in-receive"))
 			}
 		})
 		return nil
 	}
 	if fields[0] != "job" || len(fields) != 8 {
 		return errors.New("not a job")
+	}
+	if w.earlier.hold(s, token, fields[7]) {
+		return nil
 	}
 	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
 	j.ShareConsumer = s.driver == shareWorker

@@ -28,7 +28,7 @@ type options struct {
 	seeds            []uint64
 	repeat, parallel int
 	mixWith          string
-	stalls           bool
+	stalls, gateways bool
 	basic, plans     bool
 	noHostFaults     bool
 	patience         time.Duration
@@ -43,6 +43,7 @@ func main() {
 	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
 	flag.BoolVar(&o.noHostFaults, "no-host-faults", false, "leave out wrong clocks, stalled logs and handshake storms")
 	flag.BoolVar(&o.stalls, "stalls", false, "stall disks throughout each run, and kill nodes during a stall")
+	flag.BoolVar(&o.gateways, "gateways", false, "add clients of every gateway, and recreate the topic under them")
 	flag.StringVar(&o.mixWith, "mix-with", "", "run the broker of this commit (0.9.0 or later) on one or two nodes of each cluster")
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
@@ -80,6 +81,9 @@ func (o *options) adjust(p *history.Plan) *history.Plan {
 	}
 	if o.stalls {
 		p.AddStalls()
+	}
+	if o.gateways {
+		p.AddGateways()
 	}
 	if o.mixWith != "" {
 		p.MixWith(o.mixWith)

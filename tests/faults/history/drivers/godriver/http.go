@@ -8,6 +8,9 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -65,7 +68,18 @@ func newAPI(s *session) *api {
 	return a
 }
 
+// post sends JSON, or no body for a nil request.
 func (a *api) post(path string, request, response any) (err error) {
+	var body []byte
+	if request != nil {
+		if body, err = json.Marshal(request); err != nil {
+			return err
+		}
+	}
+	return a.send(path, "application/json", body, response)
+}
+
+func (a *api) send(path, contentType string, body []byte, response any) (err error) {
 	defer func() {
 		if err != nil {
 			log.Print(err)
@@ -73,18 +87,12 @@ func (a *api) post(path string, request, response any) (err error) {
 			time.Sleep(retryPause)
 		}
 	}()
-	var body []byte
-	if request != nil {
-		if body, err = json.Marshal(request); err != nil {
-			return err
-		}
-	}
-	url := a.scheme + a.nodes[0] + "/api/v1/topics/" + a.topic + path
-	req, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(body))
+	target := a.scheme + a.nodes[0] + "/api/v1/topics/" + a.topic + path
+	req, err := http.NewRequest(http.MethodPost, target, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Content-Type", contentType)
 	if a.token != "" {
 		req.Header.Set("Authorization", "Bearer "+a.token)
 	}
@@ -97,15 +105,35 @@ func (a *api) post(path string, request, response any) (err error) {
 		return err
 	}
 	if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusInsufficientStorage {
-		return fmt.Errorf("%s: %w: %s", url, errDeclined, body)
+		return fmt.Errorf("%s: %w: %s", target, errDeclined, body)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s: %s", url, resp.Status, body)
+		return fmt.Errorf("%s: %s: %s", target, resp.Status, body)
 	}
 	return json.Unmarshal(body, response)
 }
 
-// produceHTTP never repeats a request, since that would be a new publish.
+// publishRaw sends what curl --data-binary does.
+func (a *api) publishRaw(m jsonMessage, response any) error {
+	query := url.Values{}
+	if m.Key != "" {
+		query.Set("key", m.Key)
+	}
+	if m.DelayMs != 0 {
+		query.Set("delay_ms", strconv.FormatInt(m.DelayMs, 10))
+	}
+	if m.Headers != nil {
+		headers, err := json.Marshal(m.Headers)
+		if err != nil {
+			return err
+		}
+		query.Set("headers", string(headers))
+	}
+	return a.send("/messages/raw?"+query.Encode(), "application/x-www-form-urlencoded", []byte(m.Value), response)
+}
+
+// produceHTTP sends a single message as a raw body, and several as JSON. It never repeats a request, since that would
+// be a new publish.
 func produceHTTP(s *session) error {
 	a := newAPI(s)
 	for {
@@ -117,7 +145,12 @@ func produceHTTP(s *session) error {
 		var response struct {
 			Messages []struct{ Partition, Sequence int }
 		}
-		err := a.post("/messages", map[string]any{"messages": messages}, &response)
+		var err error
+		if len(messages) > 1 {
+			err = a.post("/messages", map[string]any{"messages": messages}, &response)
+		} else if err = a.publishRaw(messages[0], &response); err == nil {
+			s.say("raw", absent)
+		}
 		if err == nil && len(response.Messages) != len(batch) {
 			return fmt.Errorf("got %d positions for %d messages", len(response.Messages), len(batch))
 		}
@@ -133,27 +166,70 @@ func produceHTTP(s *session) error {
 	}
 }
 
+// httpWorker acknowledges every other job in the request that receives the next one.
+type httpWorker struct {
+	*session
+	api   *api
+	group string
+	// finished is the job that the next receive acknowledges, if it has a receipt.
+	finished heldJob
+}
+
+type heldJob struct {
+	token   int
+	receipt string
+}
+
+type receivedMessage struct {
+	jsonMessage
+	Receipt                      string
+	Partition, Sequence, Attempt int
+}
+
 func consumeHTTP(s *session) error {
-	a, group := newAPI(s), "/groups/"+s.options["group"]
-	paths := map[string]string{"ack": "/ack", "nack": "/nack", "reject": "/nack?then=dead-letter"}
+	w := &httpWorker{session: s, api: newAPI(s), group: "/groups/" + s.options["group"]}
 	for s.running.Err() == nil {
-		var response struct {
-			Messages []struct {
-				jsonMessage
-				Receipt                      string
-				Partition, Sequence, Attempt int
-			}
-		}
-		if a.post(group+"/receive?max=1&wait_ms=500&lease_ms="+s.options["longest_job_ms"], nil, &response) != nil {
-			continue
-		}
-		for _, m := range response.Messages {
+		for _, m := range w.receive() {
 			token, verdict := s.handle(job{m.Partition, m.Sequence, m.Attempt, m.Key, headerOf(m.Headers), m.Value})
-			err := a.post(group+paths[verdict], map[string]any{"receipts": []string{m.Receipt}}, new(any))
-			if err == nil && verdict == "ack" {
-				s.say("acked", token)
+			if j := (heldJob{token, m.Receipt}); verdict == "ack" && token%2 == 0 {
+				w.finished = j
+			} else {
+				w.settle(j, verdict)
 			}
 		}
 	}
+	if w.finished.receipt != "" {
+		w.settle(w.finished, "ack")
+	}
 	return nil
+}
+
+// receive returns at most one message.
+func (w *httpWorker) receive() []receivedMessage {
+	finished := w.finished
+	w.finished = heldJob{}
+	var request any
+	if finished.receipt != "" {
+		request = map[string]any{"ack": []string{finished.receipt}}
+	}
+	var response struct {
+		Messages    []receivedMessage
+		Unconfirmed []string
+	}
+	path := w.group + "/receive?max=1&wait_ms=500&lease_ms=" + w.options["longest_job_ms"]
+	if w.api.post(path, request, &response) != nil {
+		return nil
+	}
+	if request != nil && !slices.Contains(response.Unconfirmed, finished.receipt) {
+		w.say("acked", finished.token, "in-receive")
+	}
+	return response.Messages
+}
+
+func (w *httpWorker) settle(j heldJob, verdict string) {
+	paths := map[string]string{"ack": "/ack", "nack": "/nack", "reject": "/nack?then=dead-letter"}
+	err := w.api.post(w.group+paths[verdict], map[string]any{"receipts": []string{j.receipt}}, new(any))
+	if err == nil && verdict == "ack" {
+		w.say("acked", j.token)
+	}
 }
