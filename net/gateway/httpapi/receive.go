@@ -69,10 +69,6 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	}
 	messages, timer := batch.Messages, a.opts.SendWaits.NewResponse()
 	batch.StartTimer(timer)
-	if acknowledges {
-		out.Unconfirmed = awaitUnconfirmed(ctx, acks, in.Body.Ack)
-		timer.Blame(sendwait.Acknowledgements)
-	}
 	if ctx.Err() != nil { // the caller left before it could see them
 		gateway.Release(messages)
 		return out, ctx.Err()
@@ -88,10 +84,15 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err != nil {
 		return out, err
 	}
+	lease := time.Duration(in.LeaseMs) * time.Millisecond
+	firstLease := lease
+	if acknowledges {
+		firstLease += requestTimeout // until restartLeases
+	}
 	out.Messages = []receivedMessage{}
 	for _, m := range messages {
 		content := msgjson.ContentOf(m.Key, m.Value, m.Properties()) // before Issue drops it
-		handle := s.Value.Receipts.Issue(m, time.Duration(in.LeaseMs)*time.Millisecond, "")
+		handle := s.Value.Receipts.Issue(m, firstLease, "")
 		if handle == "" { // the receiver has ended meanwhile
 			break
 		}
@@ -99,8 +100,29 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 			handle, m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven, content,
 		})
 	}
+	if acknowledges {
+		// Not before Issue has freed the messages: the confirmation may be behind a delivery that waits for their memory.
+		out.Unconfirmed = awaitUnconfirmed(ctx, acks, in.Body.Ack)
+		timer.Blame(sendwait.Acknowledgements)
+		if err := restartLeases(ctx, s.Value, out.Messages, lease); err != nil {
+			return out, err
+		}
+	}
 	a.recordSendWait(ctx, timer, in.Max)
 	return out, nil
+}
+
+// restartLeases gives messages their whole lease after a wait. If the caller has left meanwhile, it releases them.
+func restartLeases(ctx context.Context, w *gateway.Worker, messages []receivedMessage, lease time.Duration) error {
+	err := ctx.Err()
+	for _, m := range messages {
+		if err == nil {
+			w.Receipts.Extend(m.Receipt, lease)
+		} else {
+			gateway.Release([]*client.Message{w.Receipts.Take(m.Receipt)})
+		}
+	}
+	return err
 }
 
 // poll waits for messages for up to wait_ms.
