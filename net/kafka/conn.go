@@ -83,7 +83,6 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 func (c *conn) serve() {
 	c.socket.buffers = c.s.opts.Sockets.TrackConn(c.tcp)
 	defer c.socket.buffers.Release()
-	stopPacingOnLoopback(c.tcp)
 	err := c.startTLS()
 	for err == nil && c.Context.Err() == nil {
 		err = c.serveNextRequest()
