@@ -399,6 +399,7 @@ soak-seeds: build interop-deps
 	$(HISTORY)
 	$(HISTORY) --stalls
 	$(HISTORY) --stalls --mix-with $(LAST_RELEASE)
+	$(HISTORY) --gateways
 	go test -C $(KAFKA_TESTS) -tags=$(TAGS),interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(SEEDS)
 	$(SEEDED) -v -tags=$(TAGS),interop -run '^TestSoakSchemathesis$$' ./tests/ports/httpapi -schemathesis.seed 0 -schemathesis.examples $(SEEDS)
 
