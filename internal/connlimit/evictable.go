@@ -6,6 +6,7 @@ package connlimit
 
 import (
 	"io"
+	"net/netip"
 	"sync"
 	"time"
 )
@@ -27,10 +28,9 @@ type Evictable struct {
 }
 
 // Add adds a new connection from remote, which is host:port. conn must be comparable.
-func (e *Evictable) Add(conn io.Closer, remote string) { e.add(conn, remote, time.Now()) }
+func (e *Evictable) Add(conn io.Closer, remote string) { e.add(conn, sourceOf(remote), time.Now()) }
 
-func (e *Evictable) add(conn io.Closer, remote string, opened time.Time) {
-	source := sourceOf(remote)
+func (e *Evictable) add(conn io.Closer, source netip.Prefix, opened time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.remove(conn)

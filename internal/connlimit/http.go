@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -44,7 +45,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			_ = inner.Close() // every connection is protected
 			continue
 		}
-		c := &conn{Conn: inner, listener: l, opened: time.Now()}
+		c := &conn{Conn: inner, listener: l, source: sourceOf(inner.RemoteAddr().String()), opened: time.Now()}
 		l.open.Add(1)
 		c.protect(0)
 		return c, nil
@@ -54,6 +55,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 type conn struct {
 	net.Conn
 	listener *Listener
+	source   netip.Prefix
 	opened   time.Time
 
 	mu          sync.Mutex
@@ -69,7 +71,7 @@ func (c *conn) protect(change int) {
 	if c.protections > 0 || c.closed {
 		c.listener.evictable.Remove(c)
 	} else {
-		c.listener.evictable.add(c, c.RemoteAddr().String(), c.opened)
+		c.listener.evictable.add(c, c.source, c.opened)
 	}
 }
 

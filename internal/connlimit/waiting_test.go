@@ -16,7 +16,7 @@ func TestEvictable_WaitingConnectionsAreTheLastResort(t *testing.T) {
 			e.Add(conn(port), conn(port).remote)
 			e.SetWaiting(conn(port), true)
 		}
-		e.add(conn("4"), conn("4").remote, opened)
+		e.add(conn("4"), sourceOf(conn("4").remote), opened)
 		return e
 	}
 	expect := func(what string, ports ...string) {
