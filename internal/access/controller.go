@@ -88,6 +88,8 @@ type account struct {
 	refusals, throttles, changes limiter
 	// These count the times that a quota has held the user back.
 	publishWaits, consumeWaits atomic.Uint64
+	// lastLogin saves computing the key for each HTTP request.
+	lastLogin atomic.Pointer[keyedLogin]
 }
 
 // New returns a Controller.
@@ -204,7 +206,7 @@ func (c *Controller) bind(rules *snapshot, proved Credential, from Origin) *Sess
 
 func (c *Controller) newSession(rules *snapshot, p *principal, proved Credential, from Origin) *Session {
 	s := &Session{c: c, from: from, name: p.Name, fixed: p == c.unlisted, link: p == c.link.principal}
-	s.bound.Store(&binding{rules: rules, principal: p, credential: proved, key: loginKey(p.Name, proved)})
+	s.bound.Store(&binding{rules: rules, principal: p, credential: proved, key: p.loginKey(proved)})
 	return s
 }
 

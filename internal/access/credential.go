@@ -88,9 +88,22 @@ func (s *Session) Renew(later *Session) error {
 // successive JWTs.
 func (s *Session) LoginKey() string { return s.bound.Load().key }
 
-func loginKey(user string, c Credential) string {
-	key := digestOfJSON(user, c.Kind, c.Digest[:], c.Subject)
-	return hex.EncodeToString(key[:])
+// keyedLogin is a login with its LoginKey.
+type keyedLogin struct {
+	entry        Entry
+	subject, key string
+}
+
+// loginKey must be equal on all nodes, because receipts depend on it.
+func (p *principal) loginKey(c Credential) string {
+	if last := p.lastLogin.Load(); last != nil && last.entry == c.Entry && last.subject == c.Subject {
+		return last.key
+	}
+	login := &keyedLogin{entry: c.Entry, subject: c.Subject}
+	digest := digestOfJSON(p.Name, c.Kind, login.entry.Digest[:], c.Subject)
+	login.key = hex.EncodeToString(digest[:])
+	p.lastLogin.Store(login)
+	return login.key
 }
 
 // TokenSource returns nil unless the session has a JWT. Otherwise the function returns the newest valid one that any

@@ -1,6 +1,8 @@
 package access
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -193,6 +195,22 @@ func TestParse_RefusesUnsafeOrUselessLogins(t *testing.T) {
 		_, err := Parse([]byte(c[0]))
 		if got := fmt.Sprint(err); !strings.Contains(got, c[1]) || strings.Contains(got, "hunter2") {
 			t.Errorf("%s: got %v, want %q", c[0], err, c[1])
+		}
+	}
+}
+
+// Receipts depend on the key, so it must not change between releases, or with the logins before it.
+func TestLoginKey_DependsOnlyOnTheLogin(t *testing.T) {
+	c := New(Options{})
+	for _, token := range []string{"a", "a", "b", "a"} {
+		s, err := c.Login([]byte(token), Origin{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		digest := sha256.Sum256([]byte(token))
+		text := fmt.Appendf(nil, `["(anonymous)","",%q,""]`, base64.StdEncoding.EncodeToString(digest[:]))
+		if got, want := s.LoginKey(), fmt.Sprintf("%x", sha256.Sum256(text)); got != want {
+			t.Errorf("token %q: got the key %s, want %s", token, got, want)
 		}
 	}
 }
