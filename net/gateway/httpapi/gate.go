@@ -40,10 +40,12 @@ type Gate struct {
 // AuthFailures returns how many requests to the admin port had a token that was refused.
 func (a *API) AuthFailures() uint64 { return a.opts.Gate.authFailures.Load() }
 
-// caller is the authenticated sender of a request.
+// caller is the authenticated sender of one request.
 type caller struct {
 	*access.Session
 	token, remote, userAgent string
+	// charges is set once the request is routed. Another value in the context would copy the request.
+	charges *charges
 }
 
 type callerKey struct{}
@@ -102,7 +104,7 @@ func (g *Gate) authenticate(r *http.Request) (*caller, *huma.ErrorModel) {
 		}
 		return nil, problem(http.StatusUnauthorized, "%v", err)
 	}
-	return &caller{session, token, r.RemoteAddr, r.UserAgent()}, nil
+	return &caller{Session: session, token: token, remote: r.RemoteAddr, userAgent: r.UserAgent()}, nil
 }
 
 func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
@@ -128,8 +130,11 @@ func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
 // sameOrigin reports whether a request comes from a page of this port, or from no page at all.
 func sameOrigin(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
+	if origin == "" {
+		return true
+	}
 	u, err := url.Parse(origin)
-	return origin == "" || (err == nil && strings.EqualFold(u.Host, r.Host))
+	return err == nil && strings.EqualFold(u.Host, r.Host)
 }
 
 func (g *Gate) knownHost(hostport string) bool {

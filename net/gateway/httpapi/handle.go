@@ -18,16 +18,17 @@ type response[T any] struct{ Body T }
 // handle registers an operation. The rule is checked before the request is parsed.
 func handle[In, Out any](a *API, pattern, id string, grant rule, summary string, h func(context.Context, *In) (Out, error)) {
 	method, path, _ := strings.Cut(pattern, " ")
-	form := bodyFormOf[In]()
+	form, audited := bodyFormOf[In](), "HTTP "+id
 	admit := func(ctx huma.Context, next func(huma.Context)) {
 		r, w := humago.Unwrap(ctx)
+		who := callerOf(r.Context())
 		if need, ok := grant(ctx.Param("topic"), ctx.Param("group")); ok {
-			if err := callerOf(r.Context()).Check("HTTP "+id, need); err != nil {
+			if err := who.Check(audited, need); err != nil {
 				writeProblem(w, problemOf(err))
 				return
 			}
 		}
-		held := &charges{memory: a.opts.Memory, user: callerOf(r.Context()).User(), body: requestBody{form: form}}
+		held := &charges{memory: a.opts.Memory, user: who.User(), body: requestBody{form: form}}
 		defer held.release()
 		if err := held.reserve(r, id); err != nil {
 			writeProblem(w, problemOf(err))
@@ -49,7 +50,8 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 			writeProblem(w, refusal)
 			return
 		}
-		next(huma.WithValue(ctx, chargesKey{}, held))
+		who.charges = held
+		next(ctx)
 		if held.onWritten != nil {
 			held.onWritten()
 		}

@@ -40,9 +40,7 @@ type charges struct {
 	onWritten func()
 }
 
-type chargesKey struct{}
-
-func chargesOf(ctx context.Context) *charges { return ctx.Value(chargesKey{}).(*charges) }
+func chargesOf(ctx context.Context) *charges { return callerOf(ctx).charges }
 
 // reserve waits for the memory that an operation is known to need before it runs.
 func (c *charges) reserve(r *http.Request, operation string) error {

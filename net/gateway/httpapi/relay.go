@@ -251,7 +251,7 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	defer a.relay.served.Release(request.User)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	who := &caller{session, string(request.Token), request.Identity.Addr, request.UserAgent}
+	who := &caller{session, string(request.Token), request.Identity.Addr, request.UserAgent, nil}
 	ctx = context.WithValue(ctx, callerKey{}, who)
 	var needed atomic.Bool
 	if request.Withheld {
