@@ -32,8 +32,9 @@ type producer struct {
 	openedAt time.Time
 	opened   client.Topic // as it was then
 	count    *CountCheck
-	// abandonedUntil is how long the Producer may keep records of calls that have ended, or nil.
-	abandonedUntil atomic.Pointer[time.Time]
+	// abandonedBytes is positive while the Producer keeps records of calls that have ended. It rises when a call stops
+	// waiting for a record, and falls when the Producer lets go of one.
+	abandonedBytes atomic.Int64
 }
 
 func openProducer(ctx context.Context, s *Session[*producer]) (_ *producer, err error) {
@@ -84,8 +85,9 @@ func (p *producer) publish(ctx context.Context, records []client.Record, o *Publ
 	if n := p.Topic().Partitions; o.Partition != nil && *o.Partition >= n {
 		return nil, fmt.Errorf("partition %d is outside 0..%d: %w", *o.Partition, n-1, protocol.CodeUnknownPartition)
 	}
-	if until := p.abandonedUntil.Load(); until != nil && arrived.Before(*until) {
-		// Small calls are admitted beyond their user's share, and no limit on calls bounds what they leave behind.
+	if p.abandonedBytes.Load() > 0 && sizeOfRecords(records) <= SmallMessageBytes {
+		// Small calls are admitted beyond their user's share, and no limit on calls bounds what they leave behind. Large
+		// ones hold a part of that share already, so they would wait for each other here.
 		if err := p.memory.Requests.wait(ctx, p.user, 0, false); err != nil {
 			return nil, err
 		}
@@ -143,9 +145,12 @@ func (p *producer) send(ctx context.Context, records []client.Record, o *Publish
 		sending, stop = context.WithCancelCause(ctx)
 		defer stop(nil)
 	}
+	sentBytes := 0
+	defer func() { p.abandonedBytes.Add(int64(sentBytes)) }()
 	for _, i := range todo {
 		bytes := sizeOfRecords(records[i : i+1])
 		p.memory.Requests.Add(p.user, bytes) // this request is admitted already; it holds back later ones
+		sentBytes += bytes
 		done := func(r client.Result, err error) {
 			switch {
 			case errors.Is(err, context.Canceled) && sending.Err() != nil:
@@ -157,6 +162,7 @@ func (p *producer) send(ctx context.Context, records []client.Record, o *Publish
 				stop(err)
 			}
 			p.memory.Requests.Add(p.user, -bytes)
+			p.abandonedBytes.Add(int64(-bytes))
 			reports <- report{i, Outcome{r, err}}
 		}
 		outcomes[i].Err = ErrUnconfirmed
@@ -169,7 +175,6 @@ func (p *producer) send(ctx context.Context, records []client.Record, o *Publish
 		case r := <-reports:
 			outcomes[r.index] = r.Outcome
 		case <-ctx.Done():
-			p.abandonedUntil.Store(new(time.Now().Add(deliveryTimeout)))
 			return
 		}
 	}

@@ -93,6 +93,10 @@ func TestPublish_AbandonedRecordsStayWithinTheirUsersShare(t *testing.T) {
 				l.Errorf("another user: got %v", err)
 			}
 		}
+		records[0].Value = make([]byte, 2*SmallMessageBytes)
+		if err := publish("ann"); !errors.Is(err, ErrUnconfirmed) {
+			l.Errorf("a large call, which its listener has admitted already: got %v", err)
+		}
 		time.Sleep(2 * idle)
 		synctest.Wait()
 		if used, _ := requests.Stats(); used != taken {
