@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/mortartest"
+	"github.com/mortarmq/mortarmq/internal/waits/sendwait"
 )
 
 const roundTrip = 100 * time.Microsecond
@@ -92,6 +93,32 @@ func TestGather_TakesWhatIsReadyAndWaitsForNothingElse(t *testing.T) {
 			if took := time.Since(start); err != nil || len(b.Messages) != c.want || took != c.took {
 				t.Errorf("%s: got %d messages and %v after %v, want %d after %v",
 					name, len(b.Messages), err, took, c.want, c.took)
+			}
+		})
+	}
+}
+
+func TestBatch_TheWaitForADistantLeaderIsReportedAsBatching(t *testing.T) {
+	const distantTrip = 4 * time.Millisecond
+	for age, want := range map[time.Duration]int{0: 0, time.Millisecond: 1, time.Minute: 0} { // new, recent, a backlog
+		synctest.Test(t, func(t *testing.T) {
+			s := &fakeSource{t: t, arrived: make(chan *client.Message, 1), roundTrip: distantTrip}
+			s.store(1, 0)
+			time.Sleep(age)
+			b, err := gather(t.Context(), s, make([]*client.Message, 10), NoByteLimit)
+			var table sendwait.Table
+			table.Watch(time.Second)
+			timer := table.NewResponse()
+			b.StartTimer(timer)
+			timer.Record(&table, sendwait.Consumer{Setting: "max=10"})
+			counts := table.Counts()
+			if err != nil || len(counts) != want {
+				t.Fatalf("a message of the age %v has the waits %+v: %v", age, counts, err)
+			}
+			for _, c := range counts {
+				if c.Kind != "batching" || c.Setting != "max=10" || c.Ended.Count() != 1 || timer.Waited() != distantTrip {
+					t.Errorf("got %+v after %v", c, timer.Waited())
+				}
 			}
 		})
 	}
