@@ -68,7 +68,6 @@ func timeLeft(ctx context.Context, limit, margin time.Duration) time.Duration {
 type dispatcher struct {
 	usable   func() error
 	counters *counters
-	log      *warnings
 	calls    connlimit.Shares
 }
 
@@ -112,7 +111,7 @@ func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 			"node's %d: retry later", who.User(), held, maxCalls)
 	}
 	defer d.calls.Release(who.User())
-	return serve(&call{who, stream, newRequestReader(stream.Context(), who, d.counters, d.log)})
+	return serve(&call{who, stream, newRequestReader(stream.Context(), who)})
 }
 
 // report sends err in a response of the given type. Each has a field "status".

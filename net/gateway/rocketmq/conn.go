@@ -171,11 +171,14 @@ func (c *conn) setWaiting(waiting bool) {
 // drop closes the connection of a client that has exceeded a limit.
 func (c *conn) drop(cause error) {
 	if c.alive.Err() == nil {
-		c.listener.counters.badRequests.Add(1)
-		c.listener.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection", "remote", c.remote,
-			"error", cause)
+		c.reportBad("closing a RocketMQ connection", cause)
 		_ = c.Close()
 	}
+}
+
+func (c *conn) reportBad(action string, cause error) {
+	c.listener.counters.badRequests.Add(1)
+	c.listener.log.warn(logevent.RocketMQBadRequest, action, "remote", c.remote, "error", cause)
 }
 
 // loggedIn lifts the limits on an unauthenticated connection.

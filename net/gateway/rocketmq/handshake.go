@@ -41,11 +41,9 @@ type handshaker struct {
 	config    *tls.Config
 	queue     *handshake.Queue
 	plainText bool
-	counters  *counters
-	log       *warnings
 }
 
-func newHandshaker(o *Options, n *counters, log *warnings) *handshaker {
+func newHandshaker(o *Options) *handshaker {
 	queue := cmp.Or(o.Handshakes, handshake.Shared).NewQueue()
 	config := o.TLS
 	if config == nil {
@@ -56,7 +54,7 @@ func newHandshaker(o *Options, n *counters, log *warnings) *handshaker {
 		}
 	}
 	config = credfile.Adjust(config, func(c *tls.Config) { c.NextProtos = []string{"h2"} })
-	return &handshaker{insecure.NewCredentials(), config, queue, o.TLSOptional || o.TLS == nil, n, log}
+	return &handshaker{insecure.NewCredentials(), config, queue, o.TLSOptional || o.TLS == nil}
 }
 
 // ServerHandshake implements credentials.TransportCredentials. gRPC has set a deadline, and closes raw after an error.
@@ -73,20 +71,18 @@ func (h *handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthIn
 		err := secured.Handshake()
 		gated.Finish()
 		if err != nil {
-			h.counters.tlsFailures.Add(1)
-			h.log.warn(logevent.ClientTLSFailed, "TLS handshake with a RocketMQ client failed", "remote", c.remote,
+			c.listener.counters.tlsFailures.Add(1)
+			c.listener.log.warn(logevent.ClientTLSFailed, "TLS handshake with a RocketMQ client failed", "remote", c.remote,
 				"error", err)
 			return nil, nil, err
 		}
 		return secured, c, nil
 	case first[0] == firstByteRemoting:
-		h.counters.badRequests.Add(1)
-		h.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection", "remote", c.remote,
-			"error", errRemoting)
+		c.drop(errRemoting)
 		return nil, nil, errRemoting
 	case !h.plainText:
-		h.counters.tlsFailures.Add(1)
-		h.log.warn(logevent.ClientTLSRequired, "a RocketMQ client connected without TLS", "remote", c.remote)
+		c.listener.counters.tlsFailures.Add(1)
+		c.listener.log.warn(logevent.ClientTLSRequired, "a RocketMQ client connected without TLS", "remote", c.remote)
 		return nil, nil, errTLSRequired
 	}
 	return c, c, nil

@@ -38,10 +38,7 @@ type caller struct {
 type callerKey struct{}
 
 // gate authenticates calls.
-type gate struct {
-	access   *access.Controller
-	counters *counters
-}
+type gate struct{ access *access.Controller }
 
 // identify adds the caller to a new call's context. gRPC runs it on the goroutine that reads the connection, before any
 // of the request has been read, so it must not wait for the network.
@@ -78,7 +75,7 @@ func (g *gate) authenticate(c *conn, token string) (*access.Session, error) {
 		if !c.authenticated || (!errors.Is(err, access.ErrExpired) && !errors.Is(err, access.ErrKeysPending)) {
 			c.wrongTokens++
 		}
-		g.counters.authFailures.Add(1)
+		c.listener.counters.authFailures.Add(1)
 		return nil, err
 	}
 	// Renewing in place also extends the connection's Telemetry stream.

@@ -175,26 +175,18 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 	if err != nil {
 		return nil, err
 	}
-	stored := false
-	for i, o := range outcomes {
-		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
-		if o.Err == nil {
-			stored = true
-			entries[i].RecallHandle = recallHandleOf(topic, &records[i], o.Result, now)
-		}
-	}
-	if !stored {
+	if !slices.ContainsFunc(outcomes, func(o gateway.Outcome) bool { return o.Err == nil }) {
 		return nil, gateway.Failure(outcomes)
 	}
+	for i, o := range outcomes {
+		entry := &pb.SendResultEntry{Status: statusOf(o.Err), MessageId: records[i].Properties.ID}
+		if o.Err == nil {
+			if entry.MessageId == "" {
+				entry.MessageId = positionID(o.Partition, o.Sequence)
+			}
+			entry.Offset, entry.RecallHandle = int64(o.Sequence)-1, recallHandleOf(topic, &records[i], o.Result, now)
+		}
+		entries = append(entries, entry)
+	}
 	return entries, nil
-}
-
-func entryOf(id string, result client.Result, err error) *pb.SendResultEntry {
-	if err != nil {
-		return &pb.SendResultEntry{Status: statusOf(err), MessageId: id}
-	}
-	if id == "" {
-		id = positionID(result.Partition, result.Sequence)
-	}
-	return &pb.SendResultEntry{Status: statusOK, MessageId: id, Offset: int64(result.Sequence) - 1}
 }

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/gateway"
 )
 
@@ -56,13 +55,11 @@ type requestReader struct {
 	frames   frameReader
 	who      *caller
 	reserved int
-	counters *counters
-	log      *warnings
 }
 
-func newRequestReader(ctx context.Context, who *caller, n *counters, log *warnings) requestReader {
+func newRequestReader(ctx context.Context, who *caller) requestReader {
 	frames := grpc.ServerTransportStreamFromContext(ctx).(frameReader)
-	return requestReader{ctx: ctx, frames: frames, who: who, counters: n, log: log}
+	return requestReader{ctx: ctx, frames: frames, who: who}
 }
 
 // read decodes the next request. Its memory stays reserved until release.
@@ -217,7 +214,6 @@ func (r *requestReader) interrupted(err error) error {
 
 func (r *requestReader) bad(code pb.Code, format string, args ...any) error {
 	err := refuse(code, format, args...)
-	r.counters.badRequests.Add(1)
-	r.log.warn(logevent.RocketMQBadRequest, "refused a RocketMQ request", "remote", r.who.conn.remote, "error", err)
+	r.who.conn.reportBad("refused a RocketMQ request", err)
 	return err
 }

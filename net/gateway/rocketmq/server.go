@@ -22,7 +22,6 @@ import (
 	protocodec "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
 	"github.com/mortarmq/mortarmq/internal/budget"
@@ -58,9 +57,8 @@ const (
 // Options configure a Server.
 type Options struct {
 	// Addr is the host:port to listen on.
-	Addr string
-	// Dial returns a Client that acts for a token. remote is the caller's address, for logs.
-	Dial   func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
+	Addr   string
+	Dial   gateway.DialFunc
 	Access *access.Controller
 	// Memory has the budgets of calls. nil gives the listener its own.
 	Memory *gateway.Memory
@@ -115,8 +113,8 @@ func Listen(o Options) (*Server, error) {
 	s.listener = newListener(o.Sockets.WrapListener(tcp), o.Memory, &s.counters, log)
 	s.listener.connMemory = o.Headroom.OpenConnections(idleConnBytes, headroom.SocketBytes)
 	s.grpc = grpc.NewServer(
-		grpc.Creds(newHandshaker(&o, &s.counters, log)),
-		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
+		grpc.Creds(newHandshaker(&o)),
+		grpc.InTapHandle((&gate{o.Access}).identify),
 		grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
@@ -129,7 +127,7 @@ func Listen(o Options) (*Server, error) {
 		grpc.ReadBufferSize(readBufferBytes),
 		grpc.WaitForHandlers(true),
 	)
-	d := &dispatcher{usable: o.Usable, counters: &s.counters, log: log}
+	d := &dispatcher{usable: o.Usable, counters: &s.counters}
 	s.grpc.RegisterService(d.service(s.handlers(stopping, &o)), nil)
 	go func() {
 		defer close(s.served)
