@@ -35,9 +35,7 @@ func Complete(derived *huma.OpenAPI) (published *huma.OpenAPI, mismatches []stri
 	}
 	schemas := document.at("components", "schemas")
 	mismatches = append(describeTypes(schemas, derived.Components.Schemas), describeOperations(document)...)
-	for name, schema := range settingsSchemas() {
-		schemas[name] = schema
-	}
+	maps.Copy(schemas, settingsSchemas())
 	maps.Copy(schemas, inputSchemas)
 	delete(schemas, "SettingsPatch") // replaced by TopicPatch and GroupPatch
 	openResponses(document)
@@ -56,10 +54,9 @@ func describeTypes(schemas object, registry huma.Registry) (mismatches []string)
 		if example := wholeExamples[t.String()]; example != nil {
 			maps.Copy(schema, object{}.example(example))
 		}
-		mismatches = append(mismatches, addUnexported(schema, t, schemas)...)
 		for _, part := range withEmbedded(t) {
 			delete(unused, part.String())
-			mismatches = append(mismatches, describedTwice(part)...)
+			mismatches = append(mismatches, checkFields(part)...)
 			for field, addition := range types[part.String()].fields {
 				if property := schema.at("properties", field); property != nil {
 					maps.Copy(property, addition)
@@ -75,35 +72,19 @@ func describeTypes(schemas object, registry huma.Registry) (mismatches []string)
 	return mismatches
 }
 
-// describedTwice names the fields of t whose doc tag this package replaces. Only those of huma's own types may be.
-func describedTwice(t reflect.Type) (mismatches []string) {
+// checkFields names the fields of t whose doc tag this package replaces, which only those of huma's own types may be.
+// It also names the unexported structs that t embeds: their fields are sent, but huma skips them.
+func checkFields(t reflect.Type) (mismatches []string) {
 	if t.PkgPath() == reflect.TypeFor[huma.ErrorModel]().PkgPath() {
 		return nil
 	}
 	for field := range t.Fields() {
+		if field.Anonymous && !field.IsExported() {
+			mismatches = append(mismatches, fmt.Sprintf("%s embeds %s, which has no schema: export it", t, field.Type))
+		}
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		if field.Tag.Get("doc") != "" && types[t.String()].fields[name]["description"] != nil {
 			mismatches = append(mismatches, fmt.Sprintf("%s.%s is described twice: remove its doc tag", t, field.Name))
-		}
-	}
-	return mismatches
-}
-
-// addUnexported adds the fields of the unexported structs that t embeds. They are sent, but huma skips them.
-func addUnexported(schema object, t reflect.Type, schemas object) (mismatches []string) {
-	for field := range t.Fields() {
-		if !field.Anonymous || field.IsExported() {
-			continue
-		}
-		embedded := schemas.at(huma.DefaultSchemaNamer(field.Type, ""))
-		if embedded == nil {
-			mismatches = append(mismatches, fmt.Sprintf("%s embeds %s, which has no schema: export it", t, field.Type))
-			continue
-		}
-		schema["properties"] = embedded.at("properties").and(schema.at("properties"))
-		own, _ := schema["required"].([]any)
-		if inherited, ok := embedded["required"].([]any); ok {
-			schema["required"] = slices.Concat(inherited, own)
 		}
 	}
 	return mismatches

@@ -261,7 +261,7 @@ func describeOperations(document object) (mismatches []string) {
 		if name, ok := patches[op.id()]; ok {
 			op.at("requestBody", "content", "application/json")["schema"] = ref(name)
 		}
-		if op.id() == "publish" { // to huma it is optional, because most bodies are decoded before huma runs
+		if op.id() == "publish" { // to huma it is optional, because huma never sees it
 			op.at("requestBody")["required"] = true
 		}
 		list, _ := op.object["parameters"].([]any)

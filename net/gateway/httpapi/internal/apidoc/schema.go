@@ -15,6 +15,14 @@ func anyOf(forms ...object) object { return object{"anyOf": forms} }
 
 func ref(name string) object { return object{"$ref": schemaPrefix + name} }
 
+// listed converts values for enum.
+func listed[T any](values []T) (list []any) {
+	for _, v := range values {
+		list = append(list, v)
+	}
+	return list
+}
+
 func (o object) and(more object) object {
 	both := maps.Clone(o)
 	maps.Copy(both, more)

@@ -189,11 +189,7 @@ func zeroOr(least, most int64) values {
 }
 
 func words(all ...string) values {
-	var enum []any
-	for _, word := range all {
-		enum = append(enum, word)
-	}
-	return values{typed("string").enum(enum...), "string", "`" + strings.Join(all, "`, `") + "`"}
+	return values{typed("string").enum(listed(all)...), "string", "`" + strings.Join(all, "`, `") + "`"}
 }
 
 func retryDelays() values {

@@ -35,9 +35,9 @@ func (s *setting) property(patch bool) object {
 }
 
 // settingsSchemas returns the schemas of the settings in requests, by name.
-func settingsSchemas() map[string]object {
+func settingsSchemas() object {
 	const omitted, patched = " Omitted ones have their defaults.", " Omitted ones stay, and null restores a default."
-	return map[string]object{
+	return object{
 		"NewTopicSettings":   settingsSchema(topicSettings, false).doc("The settings of a new topic." + omitted),
 		"TopicSettingsPatch": settingsSchema(topicSettings, true).doc("The topic settings to change." + patched),
 		"NewGroupSettings":   groupSettingsSchema(false).doc("The settings of a new consumer group." + omitted),

@@ -11,16 +11,9 @@ var (
 			enum("empty", "rebalancing", "stable", stat.KafkaStateUnknown)
 )
 
-func stallReasons() (list []any) {
-	for _, reason := range stat.StallReasons {
-		list = append(list, reason)
-	}
-	return list
-}
-
 var groupTypes = map[string]goType{
 	"stat.Stall": {"Why a consumer group, or one of its partitions, is not moving or is late", fields{
-		"reason": doc("The most serious reason that any partition has").enum(stallReasons()...),
+		"reason": doc("The most serious reason that any partition has").enum(listed(stat.StallReasons)...),
 	}},
 	"stat.OldestDue": {about: "The unfinished job of a work queue that has been due longest"},
 	"httpapi.groupList": {"A page of consumer groups", fields{
