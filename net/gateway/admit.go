@@ -48,7 +48,7 @@ func (a *Account) takeFirstResponse(bytes int) error {
 	} else if prepaid > 0 {
 		a.memory.Responses.Add(a.user, -prepaid)
 	}
-	err := a.memory.Responses.takeOrUseReserve(a.user, bytes)
+	err := a.memory.Responses.take(a.user, bytes, true)
 	if err != nil {
 		a.refusedBytes.Store(int64(bytes))
 	}

@@ -95,25 +95,16 @@ func (b *Budget) contended(d time.Duration) bool {
 }
 
 // Take takes n bytes now, or returns a *LimitError. It does not use the reserve, or pass the user's waiters.
-func (b *Budget) Take(user string, n int) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.tryTake(user, n) {
-		b.share.NoteShortage()
-		return b.refuse(user)
-	}
-	return nil
-}
+func (b *Budget) Take(user string, n int) error { return b.take(user, n, false) }
 
-// takeOrUseReserve is Take for a call that may use the reserve.
-func (b *Budget) takeOrUseReserve(user string, n int) error {
+func (b *Budget) take(user string, n int, mayUseReserve bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.tryTake(user, n) && !b.takeFromReserve(user, n) {
-		b.share.NoteShortage()
-		return b.refuse(user)
+	if b.tryTake(user, n) || (mayUseReserve && b.takeFromReserve(user, n)) {
+		return nil
 	}
-	return nil
+	b.share.NoteShortage()
+	return b.refuse(user)
 }
 
 func (b *Budget) tryTake(user string, n int) bool {

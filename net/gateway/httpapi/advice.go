@@ -39,6 +39,13 @@ func adviseOnNames(schemas huma.Registry) huma.Transformer {
 	}
 }
 
+func adviseOnPublishField(name string) string {
+	if duetime.MeansDelay(name) {
+		return msgjson.DelayAdvice
+	}
+	return msgjson.Advice(name, []string{"messages", "partition"})
+}
+
 func queryNames(op *huma.Operation) (names []string) {
 	for _, p := range op.Parameters {
 		if p.In == "query" {

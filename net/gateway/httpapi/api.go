@@ -8,6 +8,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -81,8 +82,10 @@ type API struct {
 	scans     chan struct{}
 	latency   *latencyWatcher
 
-	monitor     *monitor.Monitor
-	stopMonitor func()
+	monitor    *monitor.Monitor
+	monitoring sync.WaitGroup
+	stopping   context.Context // ends with Close
+	stop       context.CancelFunc
 }
 
 // New returns the API. Close it before the broker stops.
@@ -102,11 +105,12 @@ func New(opts Options) *API {
 	config.Security = []map[string][]string{{"token": {}}}
 	a := &API{opts: opts, mux: http.NewServeMux()}
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
-	a.latency = newLatencyWatcher(opts.LatencySource, opts.Latency, &a.relay)
+	a.stopping, a.stop = context.WithCancel(context.Background())
+	a.latency = &latencyWatcher{source: opts.LatencySource, latency: opts.Latency, relay: &a.relay, stopping: a.stopping}
 	a.receivers = newReceivers(opts.Dial, opts.Memory)
 	a.producers = newProducerGateway(&opts)
 	a.publisher = gateway.NewPublisher(a.producers)
-	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
+	a.scans, a.monitor = make(chan struct{}, maxScans), monitor.New(a.stats)
 	a.monitor.Latency = opts.Latency
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
@@ -194,8 +198,8 @@ func (a *API) addRoutes() {
 
 // Close ends the history, latency measurements, the producers, and the group memberships of HTTP receivers.
 func (a *API) Close() {
-	a.stopMonitor()
-	a.latency.stop()
+	a.stop()
+	a.monitoring.Wait()
 	a.producers.Close()
 	a.receivers.gateway.Close()
 }

@@ -69,8 +69,6 @@ type requestBody struct {
 	form bodyForm
 	// bytes is nil until the body is read.
 	bytes []byte
-	// publication is set if parsePublication has decoded the body.
-	publication *publication
 }
 
 // read reads up to maxBodyBytes of r's body, unless that has been done.
@@ -92,7 +90,7 @@ func (b *requestBody) read(r *http.Request) (err error) {
 // longer, as the records of a publish that has failed still can.
 func (b *requestBody) recycle() {
 	byteslice.Put(b.bytes)
-	b.bytes, b.publication = nil, nil
+	b.bytes = nil
 }
 
 // check reads the body, counts its JSON values, and refuses one that is too costly to decode. An operation that takes
@@ -129,25 +127,32 @@ func (b *requestBody) decode(r *http.Request) *huma.ErrorModel {
 	switch b.form {
 	case rawBody:
 		return cmp.Or(checkRawHeaders(r.Header), checkChangeQuery(r.URL))
-	case publishBody:
-		b.publication = parsePublication(r.Header.Get("Content-Type"), b.bytes)
-		if b.publication != nil {
-			return checkChangeQuery(r.URL)
-		}
 	case noBody, receiveBody:
 		if b.saysNothing() {
 			return checkChange(r, nil)
 		}
-	case jsonBody:
+	case jsonBody, publishBody:
 	}
-	if len(b.bytes) > 0 {
-		// Some clients give the character set as the encoding, so a body that is JSON all the same passes.
-		if refusal := checkEncoding(r.Header); refusal != nil && !json.Valid(b.bytes) {
-			return refusal
-		}
-		r.Body = io.NopCloser(bytes.NewReader(b.bytes))
+	// Some clients give the character set as the encoding, so a body that is JSON all the same passes.
+	if refusal := checkEncoding(r.Header); refusal != nil && len(b.bytes) > 0 && !json.Valid(b.bytes) {
+		return refusal
 	}
+	if b.form == publishBody {
+		return cmp.Or(checkChangeQuery(r.URL), b.checkJSONType(r.Header.Get("Content-Type")))
+	}
+	r.Body = io.NopCloser(bytes.NewReader(b.bytes))
 	return checkChange(r, b.bytes)
+}
+
+// checkJSONType accepts the content types that huma accepts for the other bodies.
+func (b *requestBody) checkJSONType(contentType string) *huma.ErrorModel {
+	mediaType, _, _ := strings.Cut(strings.ToLower(contentType), ";")
+	_, suffix, _ := strings.Cut(mediaType, "+")
+	if format := cmp.Or(suffix, mediaType, "json"); format == "json" || format == "application/json" || len(b.bytes) == 0 {
+		return nil
+	}
+	return problem(http.StatusUnsupportedMediaType,
+		"the Content-Type %.64q is not JSON: send application/json, or publish the body itself to messages/raw", contentType)
 }
 
 // checkEncoding refuses a compressed body, whose size in memory cannot be known in advance.

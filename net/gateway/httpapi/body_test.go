@@ -2,13 +2,15 @@ package httpapi
 
 import (
 	"encoding/json"
-	"fmt"
+	"net/http"
 	"reflect"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
 func messagesOf(n int) string {
@@ -19,30 +21,58 @@ var usualPublications = []string{
 	`{"messages":[{"value":"v"}]}`,
 	"\r\n{ \"partition\": 0,\r\n \"messages\": [ {\"Key\": 7, \"value\": {\"a\": [1, 2]}}, {\"value\": null} ] }\r\n",
 	`{"messages":[{"value":"\"\u00e9\ud83d\ude00","headers":{"a":"1","a":"2"},"sequence":4}],"partition":65534}`,
-	messagesOf(maxPublishMessages),
+	messagesOf(maxPublishMessages), `{"Messages":[{"value":1}],"PARTITION":null}`,
 }
 
-var otherPublications = []string{
-	"", "null", "[]", "{}", `{"messages":[]}`, `{"messages":null}`, `{"messages":[null]}`, `{"messages":[{}]}`,
-	`{"messages":{"value":1}}`, `{"messages":[{"value":1}]`, `{"messages":[{"value":1}]}{}`, `{"messages":[{"value":1},]}`,
-	`{"messages":[{"value":"\ud800"}]}`, "\ufeff" + messagesOf(1), messagesOf(maxPublishMessages + 1),
-	`{"messages":[{"value":1}],"messages":[{"value":2}]}`, `{"messages":[{"value":1}],"delay_ms":1}`,
-	`{"messages":[{"value":1}],"partition":65535}`, `{"messages":[{"value":1}],"partition":"1"}`,
-	`{"messages":[{"value":1}],"partition":1,"partition":2}`,
+// The faulty bodies have a part of their refusals.
+var malformedPublications = map[string]string{
+	"": "missing", `{"messages":[{"value":1}]`: "JSON", `{"messages":[{"value":1}]}{}`: "at byte 27",
+	`{"messages":[{"value":1},]}`: "JSON", "\ufeff" + messagesOf(1): "JSON", `{"x":1,"messages":[{}],`: "JSON",
 }
 
-func TestParsePublication_TakesTheUsualBodiesAndNoFaultyOne(t *testing.T) {
+var invalidPublications = map[string]string{
+	"null": "object", "[]": "object", "{}": "no message", `{"messages":[]}`: "no message", `{"messages":null}`: "list",
+	`{"messages":{"value":1}}`: "list", messagesOf(maxPublishMessages + 1): "more than 1000",
+
+	`{"messages":[{"value":1},null,{"value":1}]}`:         "message 2 is not a JSON object",
+	`{"messages":[{"value":1},{},{"valeu":1}]}`:           "message 2 has no",
+	`{"messages":[{"value":1},{"value":"\ud800"},{}]}`:    "message 2: a string is not valid Unicode",
+	`{"messages":[{"value":1}],"Messages":[{"value":2}]}`: "repeated",
+
+	`{"messages":[{"value":1}],"delay":1}`:                   "to delay a message",
+	`{"partiton":1,"messages":[{"value":1}]}`:                `did you mean "partition"`,
+	`{"messages":[{"value":1}],"partition":65535}`:           "0 to 65534",
+	`{"messages":[{"value":1}],"partition":"1"}`:             "whole number",
+	`{"messages":[{"value":1}],"partition":1,"partition":2}`: "repeated",
+}
+
+func TestParsePublication_TakesTheUsualBodiesAndExplainsFaultyOnes(t *testing.T) {
 	for _, text := range usualPublications {
-		if parsePublication("application/json; charset=utf-8", []byte(text)) == nil {
-			t.Errorf("%.100q was left to huma", text)
-		}
-		if parsePublication("text/plain", []byte(text)) != nil {
-			t.Errorf("%.100q was taken as plain text", text)
+		if _, err := parsePublication([]byte(text)); err != nil {
+			t.Errorf("%.100q: %v", text, err)
 		}
 	}
-	for _, text := range otherPublications {
-		if parsePublication("", []byte(text)) != nil {
-			t.Errorf("%.100q was taken", text)
+	for status, bodies := range map[int]map[string]string{
+		http.StatusBadRequest: malformedPublications, http.StatusUnprocessableEntity: invalidPublications,
+	} {
+		for text, want := range bodies {
+			_, err := parsePublication([]byte(text))
+			if err == nil || problemOf(err).Status != status || !strings.Contains(err.Error(), want) {
+				t.Errorf("%.100q: got %#v, want %d and %q", text, err, status, want)
+			}
+		}
+	}
+}
+
+func TestCheckJSONType_AgreesWithHuma(t *testing.T) {
+	a, body := New(Options{}), requestBody{bytes: []byte("{}")}
+	defer a.Close()
+	for _, name := range []string{
+		"", "application/json", "Application/JSON; charset=utf-8", "application/vnd.api+json", "text/plain",
+		"application/x-www-form-urlencoded", "application/jsonl", "application/ld+xml",
+	} {
+		if got, want := body.checkJSONType(name), a.spec.Unmarshal(name, body.bytes, new(any)); (got == nil) != (want == nil) {
+			t.Errorf("%q: got %v, want %v", name, got, want)
 		}
 	}
 }
@@ -55,30 +85,41 @@ func TestParsePublication_HasTheLimitsOfTheSchema(t *testing.T) {
 	}
 }
 
-func FuzzParsePublication_AgreesWithHuma(f *testing.F) {
-	for _, text := range append(usualPublications, otherPublications...) {
+func FuzzParsePublication_AgreesWithTheSchemaAndDecode(f *testing.F) {
+	for _, text := range usualPublications {
 		f.Add(text)
+	}
+	for text := range invalidPublications {
+		f.Add(text)
+	}
+	type envelope struct {
+		Messages  []json.RawMessage `json:"messages" minItems:"1" maxItems:"1000" nullable:"false"`
+		Partition *uint16           `json:"partition,omitempty" maximum:"65534"`
 	}
 	validator := huma.NewModelValidator()
 	f.Fuzz(func(t *testing.T, text string) {
-		got := parsePublication("", []byte(text))
+		got, err := parsePublication([]byte(text))
 		var parsed any
-		if got == nil || (json.Valid([]byte(text)) && json.Unmarshal([]byte(text), &parsed) != nil) { // as for 1e999
+		if err != nil || (json.Valid([]byte(text)) && json.Unmarshal([]byte(text), &parsed) != nil) { // as for 1e999
 			return
 		}
-		var request publishRequest
-		if err := json.Unmarshal([]byte(text), &request); err != nil {
+		var want envelope
+		if err := json.Unmarshal([]byte(text), &want); err != nil {
 			t.Fatal(err)
 		}
-		if errs := validator.Validate(reflect.TypeOf(request), parsed); errs != nil {
+		if errs := validator.Validate(reflect.TypeOf(want), parsed); errs != nil {
 			t.Fatal(errs)
 		}
 		if refusal := checkFields([]byte(text), nil); refusal != nil {
 			t.Fatal(refusal)
 		}
-		if want, err := request.decode(); err != nil || fmt.Sprint(got.messages) != fmt.Sprint(want.messages) ||
-			!reflect.DeepEqual(got.partition, want.partition) {
-			t.Fatalf("got %+v, want %+v, %v", got, want, err)
+		if len(got.records) != len(want.Messages) || !reflect.DeepEqual(got.partition, want.Partition) {
+			t.Fatalf("got %+v, want %+v", got, want)
+		}
+		for i, text := range want.Messages {
+			if m, err := msgjson.Decode(text); err != nil || !reflect.DeepEqual(got.records[i], m.Record) {
+				t.Fatalf("got %+v, want %+v, %v", got.records[i], m.Record, err)
+			}
 		}
 	})
 }

@@ -9,12 +9,7 @@ import (
 )
 
 type listDelayedInput struct {
-	GroupPath
-	Partition     int    `query:"partition" minimum:"-1" maximum:"65534" default:"-1" doc:"Only this one; -1 is all"`
-	FromPartition uint16 `query:"from_partition" maximum:"65534" doc:"The partition to start in"`
-	From          uint64 `query:"from" doc:"The sequence to start at"`
-	Limit         int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
-
+	JobPaging
 	Match      string `query:"match" maxLength:"255" doc:"Only the messages with exactly this id or key"`
 	ValueBytes int    `query:"value_bytes" minimum:"1" maximum:"65536" default:"4096" doc:"Longer values are cut"`
 }
@@ -27,11 +22,10 @@ type delayedPage struct {
 }
 
 func listDelayed(ctx context.Context, c *client.Client, in *listDelayedInput) (delayedPage, error) {
+	from := in.options()
 	opts := admin.DelayedOptions{
-		FromPartition: in.FromPartition, From: in.From, Limit: in.Limit, Match: in.Match, ValueBytes: in.ValueBytes,
-	}
-	if in.Partition >= 0 {
-		opts.OnePartition, opts.FromPartition = true, uint16(in.Partition)
+		FromPartition: from.FromPartition, From: from.From, OnePartition: from.OnePartition, Limit: from.Limit,
+		Match: in.Match, ValueBytes: in.ValueBytes,
 	}
 	page, err := admin.New(c).Delayed(ctx, in.Topic, in.Group, opts)
 	out := delayedPage{Delayed: []msgjson.Delayed{}}

@@ -73,23 +73,28 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 // connected gives a handler a client with the caller's rights, and requestTimeout.
 func connected[In, Out any](a *API, h func(context.Context, *client.Client, *In) (Out, error)) func(context.Context, *In) (Out, error) {
 	return func(ctx context.Context, in *In) (out Out, err error) {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		c, err := a.dial(ctx)
-		if err != nil {
-			return out, err
-		}
-		defer c.Close()
-		return h(ctx, c, in)
+		err = a.withClient(ctx, requestTimeout, func(ctx context.Context, c *client.Client) error {
+			out, err = h(ctx, c, in)
+			return err
+		})
+		return out, err
 	}
 }
 
-func (a *API) dial(ctx context.Context) (*client.Client, error) {
+// withClient calls use with a timeout and a client that has the caller's rights.
+func (a *API) withClient(ctx context.Context, timeout time.Duration, use func(context.Context, *client.Client) error) error {
 	if err := needToken(ctx); err != nil {
-		return nil, err
+		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	who := callerOf(ctx)
-	return a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent), a.opts.Memory.SharedProducerIDs)
+	c, err := a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent), a.opts.Memory.SharedProducerIDs)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return use(ctx, c)
 }
 
 // The types below are exported because huma binds only exported embedded fields.

@@ -14,18 +14,7 @@ import (
 )
 
 // Start begins to record the history. Close ends that.
-func (a *API) Start() {
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		a.monitor.Run(ctx)
-	}()
-	a.stopMonitor = func() {
-		cancel()
-		<-done
-	}
-}
+func (a *API) Start() { a.monitoring.Go(func() { a.monitor.Run(a.stopping) }) }
 
 // stats is the monitor.Source. It adds the Kafka groups, whose lag counts as due. It works while the metadata is
 // quarantined, so that the overview can report that.

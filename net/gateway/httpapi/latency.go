@@ -58,13 +58,6 @@ type latencyWatcher struct {
 	pauses  pauseMeter
 	// stopping ends when the API closes, so that no watch delays a shutdown.
 	stopping context.Context
-	stop     context.CancelFunc
-}
-
-func newLatencyWatcher(source LatencySource, latency *stat.Latency, y *relay) *latencyWatcher {
-	w := &latencyWatcher{source: source, latency: latency, relay: y}
-	w.stopping, w.stop = context.WithCancel(context.Background())
-	return w
 }
 
 type latencyCountersInput struct {

@@ -196,13 +196,15 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	if in.DryRun {
 		timeout = requestTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	c, err := a.dial(ctx)
-	if err != nil {
-		return out, err
-	}
-	defer c.Close()
+	err = a.withClient(ctx, timeout, func(ctx context.Context, c *client.Client) error {
+		out, err = a.runRedrive(ctx, c, in, &f)
+		return err
+	})
+	return out, err
+}
+
+func (a *API) runRedrive(ctx context.Context, c *client.Client, in *redriveInput, f *letterFilter,
+) (out redriveResult, err error) {
 	stores, err := a.letterStores(ctx, c, in.Group, &in.LetterQuery)
 	if err == nil {
 		err = stores.CheckUnique(f.Sequence)
@@ -210,11 +212,10 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	if err != nil {
 		return out, err
 	}
-	var warnings []string
 	run := dlq.Redrive{
 		Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, AllGroups: in.AllGroups,
 		Timeout: requestTimeout, PublishTimeout: requestTimeout,
-		Warnings: dlq.NewWarnings(in.Group, func(text string) { warnings = append(warnings, text) }),
+		Warnings: dlq.NewWarnings(in.Group, func(text string) { out.Warnings = append(out.Warnings, text) }),
 	}
 	var r dlq.Result
 	if in.DryRun {
@@ -223,8 +224,8 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 		err = fmt.Errorf("the redrive stopped after %d messages; "+
 			"repeat it to continue, unless another one is running: %w", r.Redriven, err)
 	}
-	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
-	out.Warnings = warnings
+	out.Redriven, out.Left, out.Failed, out.Unknown = r.Redriven, r.Left, r.Failed, r.Unknown
+	out.Coverage = Coverage{stores.Unreachable, stores.Skipped}
 	if r.FirstFailure != nil {
 		out.Error = r.FirstFailure.Error()
 	}

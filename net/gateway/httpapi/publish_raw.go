@@ -38,7 +38,8 @@ func (a *API) publishRaw(ctx context.Context, in *rawPublishInput) (result publi
 	if in.hasPartition {
 		partition = &in.Partition
 	}
-	return a.storeBody(ctx, &in.PublishTarget, partition, []client.Record{m.Record})
+	result.Messages, err = a.store(ctx, &in.PublishTarget, partition, []client.Record{m.Record})
+	return result, err
 }
 
 // checkRawHeaders refuses a request whose body is not what its sender means to publish, or whose sender is a page of

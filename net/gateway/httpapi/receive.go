@@ -162,12 +162,8 @@ func (a *API) isolateLastAttempt(ctx context.Context, p *GroupPath, messages []*
 	if last.Attempt == 1 || int(last.Attempt) != a.maxAttempts(ctx, p) {
 		return messages
 	}
-	return slices.DeleteFunc(messages, func(m *client.Message) bool {
-		if m != last {
-			_ = m.Release() // if the delivery has ended, the broker redelivers it anyway
-		}
-		return m != last
-	})
+	gateway.Release(slices.DeleteFunc(messages, func(m *client.Message) bool { return m == last }))
+	return []*client.Message{last}
 }
 
 // maxAttempts returns the group's setting, or 0 if it has none or this node does not know it.

@@ -14,8 +14,8 @@ const (
 	maxReceivers = 512
 	// receiverCredit bounds the unacknowledged messages of a receiver.
 	receiverCredit = 100
-	// receiverIdle is how long a receiver without requests and receipts stays in its group.
-	receiverIdle = 5 * time.Second
+	// sessionIdle is how long an unused producer stays open, and a receiver without requests and receipts in its group.
+	sessionIdle = 5 * time.Second
 	// maxLease is above the largest lease_ms of a receive.
 	maxLease = 2 * time.Hour
 )
@@ -27,13 +27,16 @@ type receivers struct {
 	counters gateway.ReceiptCounters
 }
 
-func newReceivers(dial gateway.DialFunc, memory *gateway.Memory) *receivers {
-	g := gateway.New(gateway.Options{
-		Dial: dial, Memory: memory, MaxSessions: maxReceivers, IdleTimeout: receiverIdle, OpenTimeout: requestTimeout,
-		Refuse: func(user string, held, limit int) error {
-			return shareUsedUp(user, held, limit, "receivers (one for each token, topic and group)")
-		},
+// newGateway returns a gateway for up to limit sessions. what names them in a refusal.
+func newGateway(dial gateway.DialFunc, memory *gateway.Memory, limit int, what string) *gateway.Gateway {
+	return gateway.New(gateway.Options{
+		Dial: dial, Memory: memory, MaxSessions: limit, IdleTimeout: sessionIdle, OpenTimeout: requestTimeout,
+		Refuse: func(user string, held, limit int) error { return shareUsedUp(user, held, limit, what) },
 	})
+}
+
+func newReceivers(dial gateway.DialFunc, memory *gateway.Memory) *receivers {
+	g := newGateway(dial, memory, maxReceivers, "receivers (one for each token, topic and group)")
 	pool := gateway.NewPool[*gateway.Worker](g)
 	pool.InUse, pool.Finish = (*gateway.Worker).HasReceipts, leaveGroup
 	return &receivers{gateway: g, pool: pool}
@@ -49,10 +52,7 @@ func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[*g
 	if err := needToken(ctx); err != nil {
 		return nil, err
 	}
-	who, key := callerOf(ctx), keyOf(ctx, p)
-	from := gateway.Caller{
-		User: key.User, Token: who.token, Remote: who.remote, Name: who.userAgent, TokenSource: who.TokenSource(),
-	}
+	from, key := callerOf(ctx).identity(), keyOf(ctx, p)
 	s, err := rs.pool.Get(ctx, from, key, rs.join)
 	if err != nil || s.Value.Consumer.Err() == nil {
 		return s, err

@@ -37,7 +37,7 @@ func TestReceivers_OneUserCannotTakeThemAll(t *testing.T) {
 		if !admitted("other", "more") {
 			t.Error("another user was refused")
 		}
-		time.Sleep(receiverIdle + time.Millisecond)
+		time.Sleep(sessionIdle + time.Millisecond)
 		if !admitted("greedy", "more") {
 			t.Error("idle receivers still count")
 		}

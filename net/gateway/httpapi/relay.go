@@ -19,6 +19,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // A GET with the parameter node is served by that node, and a change of a Kafka group by the leader. The request
@@ -208,10 +209,8 @@ func (y *relay) reserve(ctx context.Context, node int, user string) (release fun
 		if _, ok := slots.Acquire(user, maxRelays); ok {
 			return func() { slots.Release(user) }, nil
 		}
-		select {
-		case <-time.After(relayPoll):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := ctxtime.Sleep(ctx, relayPoll); err != nil {
+			return nil, err
 		}
 	}
 }

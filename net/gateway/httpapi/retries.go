@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/clientkit/msgjson"
 )
 
-type listJobsInput struct {
+// JobPaging selects a page of the running, delayed or failed messages of a group.
+type JobPaging struct {
 	GroupPath
 	Partition     int    `query:"partition" minimum:"-1" maximum:"65534" default:"-1" doc:"Only this one; -1 is all"`
 	FromPartition uint16 `query:"from_partition" maximum:"65534" doc:"The partition to start in"`
@@ -16,7 +17,7 @@ type listJobsInput struct {
 	Limit         int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
 }
 
-func (in *listJobsInput) options() admin.RetriesOptions {
+func (in *JobPaging) options() admin.RetriesOptions {
 	opts := admin.RetriesOptions{FromPartition: in.FromPartition, From: in.From, Limit: in.Limit}
 	if in.Partition >= 0 {
 		opts.OnePartition, opts.FromPartition = true, uint16(in.Partition)
@@ -33,7 +34,7 @@ type retryPage struct {
 	Next          uint64  `json:"next,omitempty" doc:"Present while there are more: the value of from for the next page"`
 }
 
-func listRetries(ctx context.Context, c *client.Client, in *listJobsInput) (retryPage, error) {
+func listRetries(ctx context.Context, c *client.Client, in *JobPaging) (retryPage, error) {
 	page, err := admin.New(c).Retries(ctx, in.Topic, in.Group, in.options())
 	out := retryPage{Retries: []msgjson.Retry{}, Total: page.Total, InFlight: page.InFlight}
 	for _, r := range page.Retries {

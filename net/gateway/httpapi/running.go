@@ -22,7 +22,7 @@ type runningPage struct {
 	Next          uint64  `json:"next,omitempty" doc:"Present while there are more: the value of from for the next page"`
 }
 
-func listRunning(ctx context.Context, c *client.Client, in *listJobsInput) (runningPage, error) {
+func listRunning(ctx context.Context, c *client.Client, in *JobPaging) (runningPage, error) {
 	page, err := admin.New(c).Running(ctx, in.Topic, in.Group, in.options())
 	out := runningPage{Running: []runningMessage{}, Total: page.Total}
 	for _, m := range page.Running {

@@ -90,14 +90,7 @@ func (a *API) startSettling(
 		Caller: key,
 		Holder: func(string) *gateway.Worker { return holder },
 		Connect: func(use func(context.Context, *client.Client) error) error {
-			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-			defer cancel()
-			c, err := a.dial(ctx)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			return use(ctx, c)
+			return a.withClient(ctx, requestTimeout, use)
 		},
 	}.Start(receipts, how)
 }

@@ -43,20 +43,15 @@ func (a *API) whole(ctx context.Context, base *admin.Snapshot, topic, group stri
 	if !base.Placement.Spans(topic) {
 		return w, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	c, err := a.dial(ctx)
-	if err != nil {
-		return w, err
-	}
-	defer c.Close()
-	all, err := a.collect(ctx, c, base, protocol.Stats{Topic: topic, Group: group})
-	if err != nil {
-		return w, err
-	}
-	w.topics, w.groups = all.Merge()
-	w.Coverage = Coverage{all.Unreachable(), all.Skipped()}
-	return w, nil
+	err = a.withClient(ctx, requestTimeout, func(ctx context.Context, c *client.Client) error {
+		all, err := a.collect(ctx, c, base, protocol.Stats{Topic: topic, Group: group})
+		if err == nil {
+			w.topics, w.groups = all.Merge()
+			w.Coverage = Coverage{all.Unreachable(), all.Skipped()}
+		}
+		return err
+	})
+	return w, err
 }
 
 // missing returns notFound, unless an unreachable replica group may have what was asked for.

@@ -14,19 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/gateway"
 )
 
-const (
-	// lastAttemptTime is how long before its deadline a refused publish stops retrying, so that its outcome is known.
-	lastAttemptTime = time.Second
-	// producerIdle is how long an unused producer stays open.
-	producerIdle = 5 * time.Second
-)
-
-// storeOptions are the parameters of a publish.
-type storeOptions struct {
-	Partition *uint16
-	Murmur2   bool
-	DedupMs   int
-}
+// lastAttemptTime is how long before its deadline a refused publish stops retrying, so that its outcome is known.
+const lastAttemptTime = time.Second
 
 type position struct {
 	Partition uint16 `json:"partition"`
@@ -40,21 +29,18 @@ func newProducerGateway(opts *Options) *gateway.Gateway {
 	if opts.Gate != nil {
 		requests, _ = opts.Gate.Slots.limits()
 	}
-	return gateway.New(gateway.Options{
-		Dial: opts.Dial, Memory: opts.Memory,
-		MaxSessions: 2 * requests, IdleTimeout: producerIdle, OpenTimeout: requestTimeout,
-		Refuse: func(user string, held, limit int) error { return shareUsedUp(user, held, limit, "producers") },
-	})
+	return newGateway(opts.Dial, opts.Memory, 2*requests, "producers")
 }
 
-// store publishes the valid records of a request, and returns their positions.
-func (a *API) store(ctx context.Context, topic string, records []client.Record, in storeOptions) ([]position, error) {
+// store publishes the valid records of a request, which refer to its body, and returns their positions.
+func (a *API) store(ctx context.Context, in *PublishTarget, partition *uint16, records []client.Record,
+) ([]position, error) {
 	if err := needToken(ctx); err != nil {
 		return nil, err
 	}
 	deadline := time.Now().Add(requestTimeout)
 	opts := gateway.PublishOptions{
-		Partition: in.Partition, Murmur2: in.Murmur2, GiveUp: deadline.Add(-lastAttemptTime),
+		Partition: partition, Murmur2: in.Murmur2, GiveUp: deadline.Add(-lastAttemptTime),
 		DedupWindow: time.Duration(in.DedupMs) * time.Millisecond,
 	}
 	for i := 0; i < len(records) && in.DedupMs != 0; i++ {
@@ -65,14 +51,17 @@ func (a *API) store(ctx context.Context, topic string, records []client.Record, 
 	who := callerOf(ctx)
 	// Each host has its own producer, because the audit log names the address of a producer's first caller.
 	host, _, _ := net.SplitHostPort(who.remote)
-	key := gateway.Key{Token: who.LoginKey(), Topic: topic, ClientID: host}
+	key := gateway.Key{Token: who.LoginKey(), Topic: in.Topic, ClientID: host}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	outcomes, err := a.publisher.Publish(ctx, who.identity(), key, records, opts)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case in.DedupMs != 0:
+	}
+	if gateway.Failure(outcomes) == nil {
+		chargesOf(ctx).body.recycle()
+	}
+	if in.DedupMs != 0 {
 		return positionsOnce(outcomes)
 	}
 	return positions(outcomes)

@@ -70,7 +70,6 @@ func checkChangeQuery(u *url.URL) *huma.ErrorModel {
 // checkFields checks the fields of a JSON object, and of the objects on a path of names below it. Like the decoder it
 // ignores case. It leaves invalid JSON to the decoder.
 func checkFields(object []byte, neverNull []string, nested ...string) *huma.ErrorModel {
-	const status = http.StatusUnprocessableEntity
 	if len(object) == 0 {
 		return nil
 	}
@@ -82,9 +81,9 @@ func checkFields(object []byte, neverNull []string, nested ...string) *huma.Erro
 		}
 		switch name = strings.ToLower(name); {
 		case seen[name]:
-			return problem(status, "the field %.64q is repeated: give it once", name)
+			return repeatedField(name)
 		case slices.Contains(neverNull, name) && string(value) == "null":
-			return problem(status, "%s is null: give it a value, or omit it", name)
+			return problem(http.StatusUnprocessableEntity, "%s is null: give it a value, or omit it", name)
 		case len(nested) > 0 && name == nested[0]:
 			if refusal := checkFields(value, nil, nested[1:]...); refusal != nil {
 				return refusal
@@ -93,4 +92,8 @@ func checkFields(object []byte, neverNull []string, nested ...string) *huma.Erro
 		seen[name] = true
 	}
 	return nil
+}
+
+func repeatedField(name string) *huma.ErrorModel {
+	return problem(http.StatusUnprocessableEntity, "the field %.64q is repeated: give it once", name)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/gateway"
 	"github.com/mortarmq/mortarmq/net/internal/workqueue"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -84,9 +85,7 @@ type worker struct {
 func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) ([]workqueue.Record, error) {
 	const memoryPoll = 100 * time.Millisecond
 	for w.session.Account.Ready(ctx) != nil { // like Kafka at its limit of locks, deliver nothing for now
-		select {
-		case <-time.After(memoryPoll):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, memoryPoll) != nil {
 			return dst, nil
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -41,16 +42,12 @@ func New(source Source) *Monitor { return &Monitor{source: source} }
 
 // Run keeps the history going until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
-	for {
+	for ctx.Err() == nil {
 		wait := time.Second
 		if c, err := m.current(ctx); err == nil {
 			wait = time.Until(c.Taken.Add(idleFactor * c.lifetime()))
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
+		_ = ctxtime.Sleep(ctx, wait)
 	}
 }
 
