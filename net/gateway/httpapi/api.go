@@ -14,7 +14,6 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/budget"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -44,8 +43,8 @@ const (
 type Options struct {
 	Source admin.Source
 	Gate   *Gate
-	// Dial connects to the broker or its cluster on behalf of the HTTP client at remote.
-	Dial func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
+	// Dial connects to the broker or its cluster on behalf of an HTTP client.
+	Dial gateway.DialFunc
 	// CutOff, if set, reports whether Dial cannot reach a leader that the other nodes may have.
 	CutOff func() bool
 	// Memory has the budgets of requests. nil gives the API its own.
@@ -221,7 +220,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer release()
 	if a.opts.Now != nil {
-		r = withReceivedAt(r, a.opts.Now())
+		who.received = a.opts.Now()
 	}
 	if refusal := normalizeQuery(r.URL); refusal != nil {
 		writeProblem(w, refusal)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,11 +47,19 @@ type caller struct {
 	token, remote, userAgent string
 	// charges is set once the request is routed. Another value in the context would copy the request.
 	charges *charges
+	// received is the broker's time of the request's arrival, if that is known.
+	received time.Time
+	// tokenWithheld is set if the request was relayed without its token, and tokenMissed once a handler has needed that.
+	tokenWithheld bool
+	tokenMissed   atomic.Bool
 }
 
 type callerKey struct{}
 
 func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
+
+// receivedAt returns the time from which the ages in a request count back.
+func receivedAt(ctx context.Context) time.Time { return cmp.Or(callerOf(ctx).received, time.Now()) }
 
 func (c *caller) identity() gateway.Caller {
 	return gateway.Caller{

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -215,14 +214,10 @@ func (y *relay) reserve(ctx context.Context, node int, user string) (release fun
 	}
 }
 
-// withheldKey holds an *atomic.Bool in the context of a request that came without its token. A handler that needs the
-// token sets it.
-type withheldKey struct{}
-
 // needToken returns an error if the request's token was withheld.
 func needToken(ctx context.Context) error {
-	if needed, ok := ctx.Value(withheldKey{}).(*atomic.Bool); ok {
-		needed.Store(true)
+	if who := callerOf(ctx); who.tokenWithheld {
+		who.tokenMissed.Store(true)
 		return errors.New("the request was relayed without its token")
 	}
 	return nil
@@ -250,12 +245,9 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	defer a.relay.served.Release(request.User)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	who := &caller{session, string(request.Token), request.Identity.Addr, request.UserAgent, nil}
+	who := &caller{Session: session, remote: request.Identity.Addr, userAgent: request.UserAgent}
+	who.token, who.tokenWithheld = string(request.Token), request.Withheld
 	ctx = context.WithValue(ctx, callerKey{}, who)
-	var needed atomic.Bool
-	if request.Withheld {
-		ctx = context.WithValue(ctx, withheldKey{}, &needed)
-	}
 	method := cmp.Or(request.Method, http.MethodGet)
 	r, err := http.NewRequestWithContext(ctx, method, request.URI, bytes.NewReader(request.Body))
 	if err != nil || !who.mayUseAPI(r) || (method != http.MethodGet && !a.changesKafkaGroup(r)) {
@@ -264,7 +256,7 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	r.Header.Set("Content-Type", request.ContentType)
 	w := &relayedResponse{header: http.Header{}, status: http.StatusOK}
 	a.mux.ServeHTTP(w, r)
-	return w.encode(), !needed.Load() && w.header.Get("Location") == ""
+	return w.encode(), !who.tokenMissed.Load() && w.header.Get("Location") == ""
 }
 
 // relayedResponse is a ResponseWriter that keeps a response for the other node.
