@@ -31,6 +31,8 @@ func adviseOnNames(schemas huma.Registry) huma.Transformer {
 				e.Message += ": " + msgjson.DelayAdvice
 			case e.Message == unknownParameter:
 				e.Message += ": " + msgjson.Advice(name, queryNames(op))
+			case slices.Contains(queryNames(op), name):
+				e.Message += ": give it as a query parameter"
 			case !strings.Contains(name, "."): // it is not nested
 				e.Message += ": " + msgjson.Advice(name, bodyNames(op, schemas))
 			}

@@ -103,6 +103,7 @@ func TestAPI_AnInvalidReceiveAcknowledgesNothing(t *testing.T) {
 	c.refused(receiveJob+"1", ackList(receipt), 422, "wait_ms")
 	c.refused(receiveJob+"100", ackList(slices.Repeat([]string{receipt}, 101)...), 422, "ack")
 	c.refused(receiveJob+"100", got.receipt(), 422, "receipts")
+	c.refused(receiveJob+"100", `{"max": 3}`, 422, "give it as a query parameter")
 	c.ok("POST topics/t/groups/g/ack", got.receipt(), "count=1")
 }
 
