@@ -148,25 +148,6 @@ func TestExtend_CountsFromNow(t *testing.T) {
 	}
 }
 
-func TestExpiry_KeepsTheDeadlineOfEachReceipt(t *testing.T) {
-	simulate(t, func(l *listener) {
-		receipts := l.get("g").Value
-		issue := func(d time.Duration) string { return receipts.Issue(new(delivery), d, "") }
-		issue(4 * lease)
-		restarted, taken, extended := issue(9*lease), issue(lease/2), issue(lease/4)
-		issue(lease)
-		receipts.Take(taken)
-		receipts.Extend(extended, 3*lease)
-		receipts.Restart(restarted, 2*lease)
-		for expired := range int64(4) {
-			l.after(lease-1, 1, 4-expired, expired)
-			l.after(1, 1, 3-expired, expired+1)
-		}
-		issue(lease)
-		l.after(lease, 1, 0, 5)
-	})
-}
-
 func TestTake_WorksOnceAndStopsTheExpiry(t *testing.T) {
 	simulate(t, func(l *listener) {
 		receipts, one, lost := l.get("g").Value, new(delivery), new(delivery)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -45,25 +44,16 @@ type Receipts[M Delivery] struct {
 	account  *Account
 	counters *ReceiptCounters
 
-	mu         sync.Mutex
-	byHandle   map[string]*receipt[M] // nil after Close
-	byDeadline container.Heap[*receipt[M]]
-	// expiry fires no later than the first deadline. It is nil while there are no receipts.
-	expiry *time.Timer
+	mu       sync.Mutex
+	byHandle map[string]*receipt[M] // nil after Close
 }
 
 type receipt[M any] struct {
-	message       M
-	handle, batch string
-	deadline      time.Time
-	place         int // in byDeadline, from 1
+	message  M
+	batch    string
+	deadline time.Time
+	expiry   *time.Timer
 }
-
-// Before implements container.HeapItem.
-func (r *receipt[M]) Before(other *receipt[M]) bool { return r.deadline.Before(other.deadline) }
-
-// Moved implements container.HeapItem.
-func (r *receipt[M]) Moved(place int) { r.place = place }
 
 // NewReceipts returns a table whose handles start with prefix. expired is the NACK for an expired receipt, which is
 // retried at once.
@@ -91,9 +81,7 @@ func (t *Receipts[M]) Issue(m M, d time.Duration, batch string) string {
 	if t.byHandle == nil {
 		return ""
 	}
-	r := &receipt[M]{message: m, handle: handle, batch: batch}
-	t.byHandle[handle] = r
-	t.setDeadline(r, d)
+	t.byHandle[handle] = &receipt[M]{m, batch, time.Now().Add(d), time.AfterFunc(d, func() { t.expire(handle) })}
 	t.counters.Held.Add(1)
 	return handle
 }
@@ -110,11 +98,10 @@ func (t *Receipts[M]) takeLocked(handle string) (none M) {
 	if r == nil {
 		return none
 	}
-	t.byDeadline.Remove(r.place - 1)
+	r.expiry.Stop()
 	delete(t.byHandle, handle)
 	if len(t.byHandle) == 0 {
-		t.expiry.Stop()
-		t.byHandle, t.byDeadline, t.expiry = map[string]*receipt[M]{}, nil, nil // neither container shrinks
+		t.byHandle = map[string]*receipt[M]{} // a map never shrinks
 	}
 	t.account.Unhold(1)
 	t.counters.Held.Add(-1)
@@ -141,46 +128,19 @@ func (t *Receipts[M]) Extend(handle string, d time.Duration) bool {
 	if r == nil || r.message.Progress() != nil {
 		return false
 	}
-	t.setDeadline(r, d)
+	r.deadline = time.Now().Add(d)
+	r.expiry.Reset(d)
 	return true
 }
 
-// Restart is Extend for a receipt that no caller has seen yet. Its lease is new, so the leader is not asked to renew it.
-func (t *Receipts[M]) Restart(handle string, d time.Duration) {
+func (t *Receipts[M]) expire(handle string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.byHandle[handle]; r != nil {
-		t.setDeadline(r, d)
+	if r := t.byHandle[handle]; r == nil || time.Now().Before(r.deadline) {
+		return // it was taken or extended while this call waited for the lock
 	}
-}
-
-func (t *Receipts[M]) setDeadline(r *receipt[M], d time.Duration) {
-	r.deadline = time.Now().Add(d)
-	if r.place == 0 {
-		t.byDeadline.Push(r)
-	} else {
-		t.byDeadline.Fix(r.place - 1)
-	}
-	if t.expiry == nil {
-		t.expiry = time.AfterFunc(d, t.expire)
-	} else if t.byDeadline[0] == r {
-		t.expiry.Reset(d)
-	}
-}
-
-// expire fails the messages whose deadlines have passed.
-func (t *Receipts[M]) expire() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for len(t.byDeadline) > 0 {
-		r := t.byDeadline[0]
-		if left := time.Until(r.deadline); left > 0 {
-			t.expiry.Reset(left)
-			return
-		}
-		if t.takeLocked(r.handle).NackWith(t.expired) == nil { // otherwise the broker redelivers it anyway
-			t.counters.Expired.Add(1)
-		}
+	if t.takeLocked(handle).NackWith(t.expired) == nil { // otherwise the broker redelivers it anyway
+		t.counters.Expired.Add(1)
 	}
 }
 

@@ -99,8 +99,6 @@ func New(opts Options) *API {
 		"Requests need the same tokens and grants as on the client port. " +
 		"The URL and the headers may have 64 KiB together; beyond that the status is 431, in plain text."
 	config.Transformers = []huma.Transformer{trimErrors, adviseOnNames(config.Components.Schemas)}
-	format := huma.Format{Marshal: writeJSON, Unmarshal: huma.DefaultJSONFormat.Unmarshal}
-	config.Formats = map[string]huma.Format{"application/json": format, "json": format}
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}

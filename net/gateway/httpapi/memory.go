@@ -204,7 +204,11 @@ func bodyCost(length int) int {
 func responseCost(m *client.Message) int {
 	n := gateway.Size(m.Key, m.Value, m.Properties())
 	if utf8.Valid(m.Value) {
-		n += 3 * countControls(m.Value) // only two of the copies are escaped
+		for _, b := range m.Value {
+			if b < ' ' {
+				n += 3 // only two of the copies are escaped
+			}
+		}
 	}
 	return responseCopies * n
 }

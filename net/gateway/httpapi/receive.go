@@ -38,8 +38,6 @@ type receivedMessage struct {
 	StoredAt  string `json:"stored_at" doc:"The broker's time of the publish, in RFC 3339"`
 	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
 	msgjson.Content
-
-	long longValue
 }
 
 type receiveResult struct {
@@ -91,15 +89,15 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if acknowledges {
 		firstLease += requestTimeout // until restartLeases
 	}
-	out.Messages = make([]receivedMessage, 0, len(messages))
+	out.Messages = []receivedMessage{}
 	for _, m := range messages {
-		content, long := contentOf(m) // before Issue drops it
+		content := msgjson.ContentOf(m.Key, m.Value, m.Properties()) // before Issue drops it
 		handle := s.Value.Receipts.Issue(m, firstLease, "")
 		if handle == "" { // the receiver has ended meanwhile
 			break
 		}
 		out.Messages = append(out.Messages, receivedMessage{
-			handle, m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven, content, long,
+			handle, m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven, content,
 		})
 	}
 	if acknowledges {
@@ -119,7 +117,7 @@ func restartLeases(ctx context.Context, w *gateway.Worker, messages []receivedMe
 	err := ctx.Err()
 	for _, m := range messages {
 		if err == nil {
-			w.Receipts.Restart(m.Receipt, lease)
+			w.Receipts.Extend(m.Receipt, lease)
 		} else {
 			gateway.Release([]*client.Message{w.Receipts.Take(m.Receipt)})
 		}

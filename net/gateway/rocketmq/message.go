@@ -3,11 +3,10 @@ package rocketmq
 import (
 	"crypto/md5"
 	"encoding/base64"
-	"encoding/hex"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -114,11 +113,10 @@ func hasPriority(sys *pb.SystemProperties) bool { return sys != nil && sys.Prior
 
 // messageOf converts stored content. The result aliases value.
 func messageOf(topic *pb.Resource, key, value []byte, p client.Properties) *pb.Message {
-	digest := md5.Sum(value)
 	sys := &pb.SystemProperties{
 		MessageId: text([]byte(p.ID)), MessageType: pb.MessageType_NORMAL, BodyEncoding: pb.Encoding_IDENTITY,
 		// Clients drop a message without a digest, and compare it in upper case.
-		BodyDigest: &pb.Digest{Type: pb.DigestType_MD5, Checksum: strings.ToUpper(hex.EncodeToString(digest[:]))},
+		BodyDigest: &pb.Digest{Type: pb.DigestType_MD5, Checksum: fmt.Sprintf("%X", md5.Sum(value))},
 	}
 	if p.Tag != "" {
 		sys.Tag = new(text([]byte(p.Tag)))
@@ -195,7 +193,7 @@ func deadLetterOf(topic *pb.Resource, m *client.Message) *pb.Message {
 
 // positionID is the id of a message that was published without one.
 func positionID(partition uint16, sequence uint64) string {
-	return strconv.Itoa(int(partition)) + "-" + strconv.FormatUint(sequence, 10)
+	return fmt.Sprint(partition, "-", sequence)
 }
 
 // text returns b as a protobuf string, which must be UTF-8. Anything else becomes base64.

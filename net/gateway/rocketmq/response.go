@@ -113,7 +113,7 @@ func (c *charge) Put(b *[]byte) {
 // send queues a response, and charges it and extra bytes until it is written. At a limit it closes the connection,
 // since a refusal would be one more unread response.
 func (c *call) send(response proto.Message, extra int) error {
-	b, err := encode(response, proto.Size(response))
+	b, err := encode(response)
 	if err != nil {
 		return status.Errorf(codes.Internal, "encoding the response: %v", err)
 	}
@@ -126,13 +126,10 @@ func (c *call) send(response proto.Message, extra int) error {
 	return c.stream.SendMsg(mem.NewBuffer(b, paid))
 }
 
-// sized encodes a message that has not changed since proto.Size.
-var sized = proto.MarshalOptions{UseCachedSize: true}
-
-// encode returns m in one of buffers. size is its proto.Size.
-func encode(m proto.Message, size int) (b *[]byte, err error) {
-	b = buffers.Get(size)
-	*b, err = sized.MarshalAppend((*b)[:0], m)
+// encode returns m in one of buffers.
+func encode(m proto.Message) (b *[]byte, err error) {
+	b = buffers.Get(proto.Size(m))
+	*b, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*b)[:0], m)
 	return b, err
 }
 
@@ -144,15 +141,9 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if encoded, ok := v.(mem.Buffer); ok {
 		return mem.BufferSlice{encoded}, nil
 	}
-	m, ok := v.(proto.Message)
-	if !ok {
-		return c.CodecV2.Marshal(v)
+	if m, ok := v.(proto.Message); ok && proto.Size(m) >= minResponseBuffer {
+		b, err := encode(m)
+		return mem.BufferSlice{mem.NewBuffer(b, buffers)}, err
 	}
-	size := proto.Size(m)
-	if size < minResponseBuffer {
-		b, err := sized.MarshalAppend(make([]byte, 0, size), m)
-		return mem.BufferSlice{mem.SliceBuffer(b)}, err
-	}
-	b, err := encode(m, size)
-	return mem.BufferSlice{mem.NewBuffer(b, buffers)}, err
+	return c.CodecV2.Marshal(v)
 }
