@@ -217,7 +217,12 @@ func (w *httpWorker) receive() []receivedMessage {
 		Unconfirmed []string
 	}
 	path := w.group + "/receive?max=1&wait_ms=500&lease_ms=" + w.options["longest_job_ms"]
+	issuerFirst := slices.Clone(w.api.nodes)
 	if w.api.post(path, request, &response) != nil {
+		if request != nil { // otherwise a node that refused the request would hold the job for its whole lease
+			w.api.nodes = issuerFirst
+			w.settle(finished, "ack")
+		}
 		return nil
 	}
 	if request != nil && !slices.Contains(response.Unconfirmed, finished.receipt) {
