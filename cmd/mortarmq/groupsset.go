@@ -98,12 +98,6 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 		return nil, exit.Usagef(
 			"--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
 	}
-	for _, tag := range s.tags {
-		if strings.TrimSpace(tag) != tag {
-			return nil, exit.Usagef(
-				"--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
-		}
-	}
 	settings := clientadmin.GroupSettings{
 		Strategy:    clientadmin.Strategy(s.strategy),
 		MaxAttempts: ifGiven(f, "max-attempts", int(s.maxAttempts)),

@@ -35,9 +35,10 @@ func normalizeTags(tags []string) ([]string, error) {
 	return tags, nil
 }
 
-// CheckNewTags refuses tags that look like RocketMQ subscription expressions ("*" or "a||b"). Tags are matched exactly,
-// so the group would skip every message. stored lists the tags that the group already has, which stay allowed. The
-// error wraps protocol.CodeGroupExistsMismatch.
+// CheckNewTags refuses tags that look like RocketMQ subscription expressions ("*" or "a||b"), or like the pieces of a
+// list that was split at its commas (" b"). Tags are matched exactly, so the group would skip the messages that it is
+// meant to get. stored lists the tags that the group already has, which stay allowed. The error wraps
+// protocol.CodeGroupExistsMismatch.
 func CheckNewTags(tags, stored []string) error {
 	for _, tag := range tags {
 		var advice string
@@ -48,10 +49,12 @@ func CheckNewTags(tags, stored []string) error {
 			advice = "to get every message, give the group no tags"
 		case strings.Contains(tag, "||"):
 			advice = `list the tags one by one, as in --tags a,b or ["a","b"]`
+		case strings.TrimSpace(tag) != tag:
+			advice = "remove the space around it, and separate the tags of --tags with commas only"
 		default:
 			continue
 		}
-		return fmt.Errorf("group settings: tags has the expression %.64q, but a tag must match exactly: %s: %w",
+		return fmt.Errorf("group settings: tags has %.64q, but a tag must match exactly: %s: %w",
 			tag, advice, protocol.CodeGroupExistsMismatch)
 	}
 	return nil

@@ -52,7 +52,7 @@ func TestGroupSettings_TheLargestFilterFitsTheLog(t *testing.T) {
 }
 
 func TestCheckNewTags_RefusesExpressionsUnlessTheyAreStored(t *testing.T) {
-	for _, tag := range []string{"*", " * ", "paid || sent", "paid||sent"} {
+	for _, tag := range []string{"*", " * ", "paid || sent", "paid||sent", " b", "b "} {
 		if CheckNewTags([]string{"a", tag}, []string{"a"}) == nil {
 			t.Errorf("%q is accepted as a new tag", tag)
 		}
@@ -61,7 +61,7 @@ func TestCheckNewTags_RefusesExpressionsUnlessTheyAreStored(t *testing.T) {
 			t.Errorf("the stored tag %q is read as %q, %v, or refused", tag, s.Tags, err)
 		}
 	}
-	if err := CheckNewTags([]string{"a*", "a|b"}, nil); err != nil {
+	if err := CheckNewTags([]string{"a*", "a|b", "a b"}, nil); err != nil {
 		t.Error(err)
 	}
 }

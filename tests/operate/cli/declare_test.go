@@ -128,6 +128,7 @@ var declarationTable = []declaration{
 	{group: true, settings: `"lease_ms":1`, keys: `"lease":"1ms"`, refusal: "lease_ms is 1"},
 	{group: true, settings: `"max_in_flight":3`, keys: `"max-in-flight":3`, refusal: "only a shared group"},
 	{group: true, settings: `"tags":["*"]`, keys: `"tags":"*"`, refusal: "must match exactly"},
+	{group: true, settings: `"tags":["a"," b"]`, keys: `"tags":"a, b"`, refusal: `tags has " b"`},
 	{group: true, settings: `"broadcast":true,"ordered":true`, keys: `"broadcast":true,"ordered":true`, refusal: "no retries"},
 }
 

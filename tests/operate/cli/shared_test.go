@@ -42,7 +42,7 @@ func TestGroups_FilterAndPauseAreKeptBySet(t *testing.T) {
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), "plain\n")
 
 	wantError(t, d, 2, "--tags is empty", "groups", "create", "x", "--topic", "t", "--tags", "")
-	wantError(t, d, 2, "commas only", "groups", "create", "x", "--topic", "t", "--tags", "a, b")
+	wantError(t, d, 4, "commas only", "groups", "create", "x", "--topic", "t", "--tags", "a, b")
 	wantError(t, d, 4, "valid UTF-8", "groups", "create", "x", "--topic", "t", "--tags", "\xff")
 	wantError(t, d, 4, "assigns no partitions", "groups", "create", "x", "--topic", "t", "--shared", "--strategy", "circle")
 	wantError(t, d, 4, "does not exist", "groups", "pause", "x", "--topic", "t")
