@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/groupcheck"
 	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -210,49 +211,17 @@ func parseGroupStart(from string) (protocol.StartPolicy, error) {
 // createGroup creates a group, or compares an existing one with the request. An empty from matches any start.
 func createGroup(ctx context.Context, inv *invocation.Invocation, topic, name, from string,
 	opts client.GroupOptions) error {
-	// This comes first, because a declaration changes a group that has no settings.
-	if from != "" {
-		if began := groupBegan(ctx, inv, topic, name); began != "" && began != from {
-			if err := invocation.PrintRow(inv, groupResultRow{"mismatch"}); err != nil {
-				return err
-			}
-			return exit.Refusedf(
-				"group %q of topic %q was created with --from %s, not %s: omit --from, or move it with "+
-					"'mortarmq groups reset %s --topic %s --to %s'", name, topic, began, from, name, topic, from)
-		}
-	}
 	created := false
 	err := inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		created, err = c.DeclareGroup(ctx, topic, name, opts)
+		if err = groupcheck.SameStart(ctx, c, topic, name, from); err == nil {
+			created, err = c.DeclareGroup(ctx, topic, name, opts)
+		}
 		return err
 	})
+	if refusal, ok := errors.AsType[groupcheck.Refusal](err); ok {
+		return cmp.Or(invocation.PrintRow(inv, groupResultRow{"mismatch"}), exit.Refusedf("%v", refusal))
+	}
 	return groupCreated(ctx, inv, topic, name, created, err)
-}
-
-// groupBegan returns a group's start, earliest or latest, which DECLARE does not compare. It is empty if missing or
-// unknown, and for a broadcast group, whose members each have their own start.
-func groupBegan(ctx context.Context, inv *invocation.Invocation, topic, name string) string {
-	err := inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
-		_, err := c.GroupSettings(ctx, topic, name)
-		return err
-	})
-	if err != nil { // the group is missing, or the declaration reports the same error
-		return ""
-	}
-	s, err := admin.New(inv).NewestStats(ctx, topic, name)
-	if err != nil {
-		inv.Note("cannot compare --from with the start of group %q: %v", name, err)
-		return ""
-	}
-	g, ok := s.Group(topic, name)
-	if !ok {
-		return ""
-	}
-	settings := settingsOf(g)
-	if plain(settings["broadcast"]) == "true" {
-		return ""
-	}
-	return plain(settings["start"])
 }
 
 // groupCreated prints the result of creating a group.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/clientkit/groupcheck"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
 	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -93,6 +94,9 @@ func (a *API) createGroup(ctx context.Context, c *client.Client, in *groupInput[
 	}
 	if start == "latest" {
 		opts.Start = protocol.StartLatest
+	}
+	if err := groupcheck.SameStart(ctx, c, in.Topic, in.Group, start); err != nil {
+		return Outcome{}, err
 	}
 	now, err := c.DeclareGroup(ctx, in.Topic, in.Group, opts)
 	// To the broker, a setting that is left to its default differs from one that has the default's value.

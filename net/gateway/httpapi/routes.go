@@ -58,16 +58,15 @@ func (a *API) addRoutes() {
 		group     = topic + "/groups/{group}"
 		kafka     = kafkaGroupsPath + "{group}"
 
-		mismatch = "If it exists with other settings, the status is 409."
-		idle     = "While the group has members, the status is 409."
-		settles  = "If a receipt is not valid the status is 409, but the valid ones take effect."
+		idle    = "While the group has members, the status is 409."
+		settles = "If a receipt is not valid the status is 409, but the valid ones take effect."
 	)
 
 	s := a.newSection("topics", "Topics, their settings and their partitions")
 	handle(s, "GET /topics", "list-topics", anyGrant, a.listTopics, "List topics")
 	handle(s, "GET "+topic, "get-topic", seesTopic, a.getTopic, "Show a topic with its partitions")
 	handle(s, "PUT "+topic, "create-topic", managesTopic, connected(a, createTopic),
-		"Create a topic unless it exists", mismatch)
+		"Create a topic unless it exists", "If it exists with other settings, the status is 409.")
 	handle(s, "PATCH "+topic, "update-topic", managesTopic, connected(a, a.updateTopic),
 		"Change the named settings of a topic, or preview that", "A shorter retention removes messages permanently.")
 	handle(s, "DELETE "+topic, "delete-topic", managesTopic, connected(a, a.deleteTopic),
@@ -106,7 +105,7 @@ func (a *API) addRoutes() {
 		"It leaves out the groups of MortarMQ's own tools.")
 	handle(s, "GET "+group, "get-group", seesGroup, a.getGroup, "Show a group with its settings, members and positions")
 	handle(s, "PUT "+group, "create-group", needs(access.CreateGroup, needsEither), connected(a, a.createGroup),
-		"Create a group unless it exists", mismatch)
+		"Create a group unless it exists", "If it exists with other settings or another `start`, the status is 409.")
 	handle(s, "PATCH "+group, "update-group", managesGroup, connected(a, a.updateGroup),
 		"Change the named settings of a group, such as paused, or preview that", "Members stay connected.")
 	handle(s, "DELETE "+group, "delete-group", managesGroup, connected(a, deleteGroup),

@@ -23,10 +23,12 @@ import (
 type declaration struct {
 	group      bool
 	partitions int
-	// before has the settings of a topic that exists already. Without it, the topic is created.
+	// before has the settings of a topic or group that exists already. Without it, that is created.
 	before string
 	// again creates the existing topic once more, instead of changing it.
 	again bool
+	// from is where a group is to start. An existing one has started at the earliest message.
+	from string
 	// settings is for Go and HTTP, and keys for apply. The commands get the keys as flags.
 	settings, keys string
 	// kafka is also given to the others, as Kafka configs. The Kafka port takes part unless there are settings.
@@ -34,7 +36,7 @@ type declaration struct {
 
 	// want has the stored settings, or refusal a part of the error.
 	want, refusal string
-	// differs has the interfaces that give another refusal on purpose.
+	// differs has the interfaces that give another refusal on purpose, or that alone give one.
 	differs map[string]string
 }
 
@@ -45,6 +47,7 @@ type configs = map[string]string
 const (
 	compacted  = `{"compact":true,"kafka":{"cleanup.policy":"compact"}}`
 	oneSetting = "they are one setting"
+	otherStart = "was created to start at earliest, not latest"
 )
 
 // kafkaRefusesAgain is TOPIC_ALREADY_EXISTS, which Kafka gives whatever the configs are.
@@ -125,6 +128,13 @@ var declarationTable = []declaration{
 		keys: `"shared":true,"ordered":true,"max-in-flight":3,"retry":"1s,2s","tags":"a"`,
 		want: `{"max_in_flight":3,"ordered":true,"retry":[1000,2000],"shared":true,"tags":["a"]}`,
 	},
+	{group: true, from: "latest", settings: `"shared":true`, keys: `"shared":true`, want: `{"shared":true}`},
+	{group: true, before: `{}`, from: "earliest", settings: `"shared":true`, keys: `"shared":true`, want: `{"shared":true}`},
+	{
+		// For Go and apply, the start is by definition only that of a new group.
+		group: true, before: `{}`, from: "latest", settings: `"shared":true`, keys: `"shared":true`,
+		want: `{"shared":true}`, differs: configs{"commands": otherStart, "http": otherStart},
+	},
 	{group: true, settings: `"lease_ms":1`, keys: `"lease":"1ms"`, refusal: "lease_ms is 1"},
 	{group: true, settings: `"max_in_flight":3`, keys: `"max-in-flight":3`, refusal: "only a shared group"},
 	{group: true, settings: `"tags":["*"]`, keys: `"tags":"*"`, refusal: "must match exactly"},
@@ -156,10 +166,7 @@ func TestDeclarations_AreTheSameThroughEveryInterface(t *testing.T) {
 				continue
 			}
 			name := fmt.Sprint(way, i)
-			if d.group || d.before != "" {
-				_, err := via.native.Declare(t.Context(), name, client.DeclareOptions{Settings: []byte(d.before)})
-				harness.Check(t, err)
-			}
+			via.prepare(name, d)
 			err := declare(name, d)
 			if refusal := cmp.Or(d.differs[way], d.refusal); refusal != "" || err != nil {
 				if refusal == "" || err == nil || !strings.Contains(err.Error(), refusal) {
@@ -170,6 +177,21 @@ func TestDeclarations_AreTheSameThroughEveryInterface(t *testing.T) {
 			}
 		}
 	}
+}
+
+// prepare creates what exists before a declaration.
+func (v interfaces) prepare(name string, d declaration) {
+	var err error
+	switch ctx, before := v.t.Context(), []byte(d.before); {
+	case d.group:
+		_, err = v.native.Declare(ctx, name, client.DeclareOptions{})
+		if err == nil && d.before != "" {
+			_, err = v.native.DeclareGroup(ctx, name, name, client.GroupOptions{Settings: before})
+		}
+	case d.before != "":
+		_, err = v.native.Declare(ctx, name, client.DeclareOptions{Settings: before})
+	}
+	harness.Check(v.t, err)
 }
 
 // stored returns the settings of a topic or group. A topic that Kafka's port has created differs on purpose in two of
@@ -219,10 +241,22 @@ func (v interfaces) settingsJSON(d declaration) json.RawMessage {
 	return encode(v.t, settings)
 }
 
+func (v interfaces) flags(d declaration) map[string]json.RawMessage {
+	flags := object(v.t, d.keys)
+	if d.from != "" {
+		flags["from"] = encode(v.t, d.from)
+	}
+	return flags
+}
+
 func (v interfaces) goClient(name string, d declaration) (err error) {
 	switch ctx, settings := v.t.Context(), v.settingsJSON(d); {
 	case d.group:
-		_, err = v.native.DeclareGroup(ctx, name, name, client.GroupOptions{Settings: settings})
+		opts := client.GroupOptions{Settings: settings}
+		if d.from == "latest" {
+			opts.Start = client.StartLatest
+		}
+		_, err = v.native.DeclareGroup(ctx, name, name, opts)
 	case d.updates():
 		err = v.native.UpdateTopic(ctx, name, settings)
 	default:
@@ -245,7 +279,7 @@ func (v interfaces) commands(name string, d declaration) error {
 	} else if d.updates() {
 		args = []string{"topics", "update", name}
 	}
-	for key, value := range object(v.t, d.keys) {
+	for key, value := range v.flags(d) {
 		args = append(args, "--"+key+"="+strings.Trim(string(value), `"`))
 	}
 	for config, value := range d.kafka {
@@ -258,7 +292,7 @@ func (v interfaces) commands(name string, d declaration) error {
 func (v interfaces) apply(name string, d declaration) error {
 	topic := object(v.t, fmt.Sprintf(`"partitions": %d, "kafka-config": {}`, d.partitions))
 	if d.group {
-		topic["groups"] = fmt.Appendf(nil, `{%q: {%s}}`, name, d.keys)
+		topic["groups"] = fmt.Appendf(nil, `{%q: %s}`, name, encode(v.t, v.flags(d)))
 	} else {
 		maps.Copy(topic, object(v.t, d.keys))
 	}
@@ -283,6 +317,9 @@ func (v interfaces) http(name string, d declaration) error {
 	switch {
 	case d.group:
 		path += "/groups/" + name
+		if d.from != "" {
+			body["start"] = d.from
+		}
 	case d.updates():
 		method = http.MethodPatch
 	default:

@@ -386,10 +386,7 @@ func TestGroups_CreateAndSet(t *testing.T) {
 		t.Errorf("another start prints %q and says %s", stdout, stderr)
 	}
 	noAdmin := &harness.Daemon{ClientAddr: d.ClientAddr, AdminAddr: "127.0.0.1:1"}
-	stdout, stderr = runBoth(t, noAdmin, 0, "", "groups", "create", "g", "--topic", "t", "--from", "latest")
-	if stdout != "existed\n" || !strings.Contains(stderr, "cannot compare --from") {
-		t.Errorf("where nobody tells the start it prints %q and says %s", stdout, stderr)
-	}
+	wantOutput(t, run(t, noAdmin, 4, "", "groups", "create", "g", "--topic", "t", "--from", "latest"), "mismatch\n")
 	for want, all := range map[int][][]string{
 		2: {{"create", "h"}, {"create", "h", "--topic", "t", "--from", "here"}, {"create", "h", "--topic", "t", "--retry", "soon"},
 			{"create", "h", "--topic", "t", "--strategy", "luck"}, {"set", "g"}},
