@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/groupcheck"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -82,14 +83,12 @@ func checkUnused(ctx context.Context, inv *invocation.Invocation, topic, name st
 	if err != nil {
 		return fmt.Errorf("cannot check whether group %q has members (--force skips the check): %w", name, err)
 	}
-	g, ok := s.Group(topic, name)
-	if !ok || len(g.Members) == 0 {
-		return nil
+	if g, ok := s.Group(topic, name); ok {
+		if err := groupcheck.Unused(g.Stat(), "--force"); err != nil {
+			return exit.Refusedf("%v", err)
+		}
 	}
-	// After a restart or failover, live members may not have reconnected yet.
-	return exit.Refusedf("group %q of topic %q has %s, %d connected: "+
-		"stop them first (a crashed member expires within seconds), or use --force",
-		name, topic, cli.Count(len(g.Members), "member"), g.Connected())
+	return nil
 }
 
 func previewGroupDeletion(inv *invocation.Invocation, topic, name string, force bool) previewer {

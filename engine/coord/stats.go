@@ -231,6 +231,8 @@ type MemberStats struct {
 	// Client is the name that a connected member's client has given itself. User is the name under which it has
 	// authenticated.
 	Client, User string
+	// HTTP says that a node holds the member for the HTTP API's receive requests. It is set only on the leader.
+	HTTP bool
 	// AssignmentEpoch is the epoch of the group's target assignment. InstalledEpoch is the epoch of the last assignment
 	// that the member has confirmed.
 	AssignmentEpoch uint32

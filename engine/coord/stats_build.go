@@ -170,9 +170,9 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 	case !h.machine.Settled():
 		gs.State = "rebalancing"
 	}
-	clients := make(map[uint64]port.Client, len(h.subs))
+	subs := make(map[uint64]*subscription, len(h.subs))
 	for _, s := range h.subs {
-		clients[s.Member] = s.client
+		subs[s.Member] = s
 	}
 	for _, m := range members {
 		ms := MemberStats{ID: m.ID, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
@@ -180,9 +180,10 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
 		ms.Connected = m.Connected
-		if m.Connected && clients[m.ID] != nil {
-			ms.Addr = clients[m.ID].Addr()
-			if named, ok := clients[m.ID].(port.NamedClient); ok {
+		if s := subs[m.ID]; m.Connected && s != nil && s.client != nil {
+			ms.Addr = s.client.Addr()
+			ms.HTTP = s.HostedByGateway && s.IsProxy // the other gateways have a member for each client
+			if named, ok := s.client.(port.NamedClient); ok {
 				ms.Client, ms.User = named.Names()
 			}
 		}

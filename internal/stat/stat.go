@@ -2,6 +2,8 @@
 // net/admin, which serves them, it builds on every platform.
 package stat
 
+import "slices"
+
 // Topic is an element of /topics and of /stats.
 type Topic struct {
 	Name         string `json:"name"`
@@ -164,6 +166,7 @@ type Member struct {
 
 	Client string `json:"client,omitempty" maxLength:"128" doc:"The name that a connected member's client gives itself"`
 	User   string `json:"user,omitempty" doc:"The user that a connected member has authenticated as"`
+	HTTP   bool   `json:"http,omitempty" doc:"A node holds it for the HTTP API's receive requests"`
 
 	ReplicaGroup string `json:"replica_group,omitempty"` // of a whole spread topic
 }
@@ -214,6 +217,12 @@ func (p Partition) Stored() uint64 {
 		return 0
 	}
 	return p.LastSeq + 1 - p.FirstSeq
+}
+
+// Connected is MemberCount for the connected members.
+func (g *Group) Connected() int {
+	connected := Group{Members: slices.DeleteFunc(slices.Clone(g.Members), func(m Member) bool { return !m.Connected })}
+	return connected.MemberCount()
 }
 
 // MemberCount returns the number of consumers. On a spread topic each of them is a member in every replica group.

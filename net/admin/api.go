@@ -91,7 +91,7 @@ func groupOf(g *coord.GroupStats, detail bool) stat.Group {
 		v.Members = append(v.Members, stat.Member{
 			Member: m.ID, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch, Lag: m.Lag, InstalledEpoch: m.InstalledEpoch,
 			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight, MemberStr: stat.IDString(m.ID),
-			Client: m.Client, User: m.User,
+			Client: m.Client, User: m.User, HTTP: m.HTTP,
 		})
 	}
 	for i, p := range g.Parts {

@@ -62,3 +62,18 @@ func SameStart(ctx context.Context, c *client.Client, topic, group, start string
 	return Refusal(fmt.Sprintf("group %q of topic %q was created to start at %s, not %s: omit the start, or move it with "+
 		"'mortarmq groups reset %[1]s --topic %[2]s --to %[4]s'", group, topic, g.Settings.Start, start))
 }
+
+// Unused refuses to delete a group that has members. force is how the caller's user overrides that.
+func Unused(g *stat.Group, force string) error {
+	n, noun := g.MemberCount(), "members"
+	switch n {
+	case 0:
+		return nil
+	case 1:
+		noun = "member"
+	}
+	// After a restart or failover, live members may not have reconnected yet.
+	return Refusal(fmt.Sprintf("group %q of topic %q has %d %s, %d connected: "+
+		"stop them first (a crashed member expires within seconds), or use %s",
+		g.Group, g.Topic, n, noun, g.Connected(), force))
+}

@@ -2,9 +2,12 @@ package httpapi
 
 import (
 	"context"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/clientkit/groupcheck"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 var deleted = Outcome{Result: "deleted"}
@@ -28,16 +31,38 @@ func (a *API) deleteTopic(ctx context.Context, c *client.Client, in *deleteTopic
 type deleteGroupInput struct {
 	GroupPath
 	DryRunQuery
+	Force bool `query:"force" doc:"Delete the group even if it has members, which ends their subscriptions"`
 }
 
 func deleteGroup(ctx context.Context, c *client.Client, in *deleteGroupInput) (Outcome, error) {
+	var inUse error
+	if !in.Force {
+		inUse = checkUnused(ctx, c, &in.GroupPath)
+	}
 	if in.DryRun {
 		e, err := c.PreviewDeleteGroup(ctx, in.Topic, in.Group)
+		if inUse != nil {
+			e.Refusal = inUse.Error()
+		}
 		return dryRunResult(preview.GroupDeletion(in.Topic, &e), err)
+	}
+	if inUse != nil {
+		return Outcome{}, inUse
 	}
 	existed, err := c.DeleteGroup(ctx, in.Topic, in.Group)
 	if err == nil && !existed {
 		err = noGroup(&in.GroupPath)
 	}
 	return deleted, err
+}
+
+// checkUnused fails if the group has members, apart from those of receive requests. These outlast their requests, and
+// the API has no way to stop them.
+func checkUnused(ctx context.Context, c *client.Client, p *GroupPath) error {
+	g, err := groupcheck.Find(ctx, c, p.Topic, p.Group)
+	if g == nil {
+		return err
+	}
+	g.Members = slices.DeleteFunc(g.Members, func(m stat.Member) bool { return m.HTTP })
+	return groupcheck.Unused(g, "force=true")
 }

@@ -109,7 +109,8 @@ func (a *API) addRoutes() {
 	handle(s, "PATCH "+group, "update-group", managesGroup, connected(a, a.updateGroup),
 		"Change the named settings of a group, such as paused, or preview that", "Members stay connected.")
 	handle(s, "DELETE "+group, "delete-group", managesGroup, connected(a, deleteGroup),
-		"Delete a group with its positions, or preview that")
+		"Delete a group with its positions, or preview that",
+		"Without `force`, the status is 409 while it has members other than those of `receive` requests.")
 	handle(s, "POST "+group+"/reset", "reset-group", managesGroup, connected(a, resetGroup),
 		"Move a group, or preview the move", "The group's deliveries in flight and its retries are discarded.")
 	handle(s, "GET "+group+"/running", "list-running", seesGroup, connected(a, listRunning),

@@ -14,7 +14,7 @@ import (
 // select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
 
 // switches are the query parameters that mean true without a value.
-var switches = []string{"all_groups", "dry_run", "empty_key", "murmur2", "null_value", "only_this_group"}
+var switches = []string{"all_groups", "dry_run", "empty_key", "force", "murmur2", "null_value", "only_this_group"}
 
 // normalizeQuery refuses a query with an invalid escape, and escapes its semicolons. Parsers skip such parameters, and
 // a request that has lost its filter selects everything.

@@ -131,3 +131,29 @@ func TestAPI_AnAcknowledgementDoesNotWaitForThePoll(t *testing.T) {
 		t.Errorf("the poll ended before the job was acknowledged, with %v", err)
 	}
 }
+
+func TestAPI_AGroupWithMembersIsDeletedOnlyByForce(t *testing.T) {
+	t.Parallel()
+	d := start(t, map[string]any{})
+	c := callerOf(t, d, "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	_, err := site.Dial(t, d.ClientAddr).NewConsumer(site.Context(t), "t", "g", client.ConsumerOptions{})
+	check(t, err)
+	c.ok(receiveJob+"100", "")
+	const refusal = "has 1 member, 1 connected"
+	c.refused("DELETE topics/t/groups/g", "", http.StatusConflict, refusal)
+	if got := c.ok("DELETE topics/t/groups/g?dry_run", "").get("effect.refusal"); !strings.Contains(got, refusal) {
+		t.Errorf("the dry run has the refusal %q", got)
+	}
+	c.ok("DELETE topics/t/groups/g?dry_run&force", "", "effect.refusal=")
+	c.ok("DELETE topics/t/groups/g?force=true", "", "result=deleted")
+}
+
+func TestAPI_AReceiveDoesNotHoldBackTheDeletionOfItsGroup(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, "", 2)
+	c.ok(receiveJob+"30000", "", "messages.#=1")
+	c.ok("DELETE topics/t/groups/g?dry_run", "", "effect.refusal=")
+	c.ok("DELETE topics/t/groups/g", "", "result=deleted")
+	c.refused("GET topics/t/groups/g", "", http.StatusNotFound, "UNKNOWN_GROUP")
+}

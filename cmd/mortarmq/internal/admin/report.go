@@ -63,17 +63,8 @@ type Group struct {
 // statGroup is an alias that keeps the embedded field from hiding stat.Group's field Group.
 type statGroup = stat.Group
 
-// Connected counts the connected members. A consumer of a spread topic joins in each replica group, but counts once.
-func (g *Group) Connected() (n int) {
-	counts := map[string]int{}
-	for _, m := range g.Members {
-		if m.Connected {
-			counts[m.ReplicaGroup]++
-			n = max(n, counts[m.ReplicaGroup])
-		}
-	}
-	return n
-}
+// Stat returns the group without its settings.
+func (g *Group) Stat() *stat.Group { return &g.statGroup }
 
 // Settled reports whether a message is finished, in a partition that Client.Unsettled returned.
 func Settled(p *stat.GroupPartition, seq uint64) bool {
