@@ -141,7 +141,7 @@ func (a *API) addRoutes() {
 
 	s = a.newSection("consuming", "Receiving messages as a member of a consumer group")
 	handle(s, "POST "+group+"/receive", "receive", joins, a.receive, "Receive messages as a member of a group",
-		"It creates the group if necessary. It returns as soon as a message is ready.",
+		"Without receipts in `ack`, it creates the group if necessary. It returns as soon as a message is ready.",
 		"The optional body acknowledges earlier messages, which saves a request for each job.",
 		"All requests with one token share one member, which holds up to 100 messages.")
 	handle(s, "POST "+group+"/ack", "acknowledge", joins, a.ack, "Acknowledge received messages", settles)

@@ -157,3 +157,17 @@ func TestAPI_AReceiveDoesNotHoldBackTheDeletionOfItsGroup(t *testing.T) {
 	c.ok("DELETE topics/t/groups/g", "", "result=deleted")
 	c.refused("GET topics/t/groups/g", "", http.StatusNotFound, "UNKNOWN_GROUP")
 }
+
+func TestAPI_AReceiveWithReceiptsCreatesNoGroup(t *testing.T) {
+	t.Parallel()
+	c := startQueue(t, "", 2)
+	ack := ackList(c.ok(receiveJob+"30000", "").get("messages.0.receipt"))
+	c.refused("POST topics/t/groups/typo/receive?wait_ms=100", ack, http.StatusNotFound, "check the name")
+	c.refused("GET topics/t/groups/typo", "", http.StatusNotFound, "UNKNOWN_GROUP")
+	ack = ackList(c.ok(receiveJob+"30000", ack, "messages.0.sequence=2", "unconfirmed=").get("messages.0.receipt"))
+
+	c.ok("DELETE topics/t/groups/g", "")
+	c.refused(receiveJob+"100", ack, http.StatusNotFound, "UNKNOWN_GROUP")
+	c.refused("GET topics/t/groups/g", "", http.StatusNotFound, "UNKNOWN_GROUP")
+	c.ok(receiveJob+"30000", `{"ack":[]}`, "messages.0.sequence=1")
+}
