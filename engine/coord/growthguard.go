@@ -11,12 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-const (
-	// quietPeriod is how long a topic with an ordered group must have had no publish before it grows.
-	quietPeriod = 500 * time.Millisecond
-	// maxQuietWatch is the age at which a quietWatch counts as left over from an abandoned request.
-	maxQuietWatch = 5 * time.Second
-)
+// maxQuietWatch is the age at which a quietWatch counts as left over from an abandoned request.
+const maxQuietWatch = 5 * time.Second
 
 // growthGuard refuses to add partitions while something depends on the partitions that a topic's keys have now: the
 // order of a consumer group, message ids or compaction.
@@ -50,9 +46,6 @@ func (g *growthGuard) check(d *declareRequest, t *metadata.Topic) error {
 	if err := cmp.Or(g.checkOrderedGroups(t), g.checkIDs(t), g.checkCompaction(d, t)); err != nil {
 		delete(g.quietWatches, t.ID)
 		return err
-	}
-	if d.hasFlag(protocol.DeclareFlagDryRun) {
-		return nil
 	}
 	return g.checkQuiet(t)
 }
@@ -97,7 +90,7 @@ func (g *growthGuard) checkCompaction(d *declareRequest, t *metadata.Topic) erro
 
 // checkQuiet makes sure that no producer is at work on a topic with an ordered group. Producers choose the partitions
 // themselves, so the messages that they have under way would follow the old count although the group had no backlog.
-// The request gets a retriable error until the topic has been watched for quietPeriod.
+// The request gets a retriable error until the topic has been watched for metadata.QuietPeriod.
 func (g *growthGuard) checkQuiet(t *metadata.Topic) error {
 	if !slices.ContainsFunc(t.Groups(), func(group *metadata.Group) bool { return group.Settings.Ordered }) {
 		return nil
@@ -113,7 +106,7 @@ func (g *growthGuard) checkQuiet(t *metadata.Topic) error {
 	case now.messageCount != before.messageCount:
 		delete(g.quietWatches, t.ID)
 		return errKeysInUse(t, "it has an ordered group and is being published to: stop the producers")
-	case now.since-before.since >= quietPeriod:
+	case now.since-before.since >= metadata.QuietPeriod:
 		delete(g.quietWatches, t.ID)
 		return nil
 	}

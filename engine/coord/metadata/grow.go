@@ -4,9 +4,13 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
+
+// QuietPeriod is how long a topic with an ordered group must have had no publish before it grows.
+const QuietPeriod = 500 * time.Millisecond
 
 // TopicGrown raises the partition count of a topic.
 type TopicGrown struct {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -149,5 +150,20 @@ func TestGrowth_KeepsEachKeyInOnePartitionForAnOrderedGroup(t *testing.T) {
 	harness.Check(t, err)
 	if got := producer.Topic().Partitions; got != 4 {
 		t.Errorf("the producer hashes keys over %d partitions", got)
+	}
+}
+
+func TestGrowth_ADryRunWatchesForProducersToo(t *testing.T) {
+	t.Parallel()
+	ctx := site.Context(t)
+	c := site.Dial(t, site.Start(t, longLeases).Addrs())
+	_, err := c.Declare(ctx, "t", client.DeclareOptions{Partitions: 1})
+	harness.Check(t, err)
+	_, err = c.DeclareGroup(ctx, "t", "g", client.GroupOptions{Ordered: true})
+	harness.Check(t, err)
+	began := time.Now()
+	_, err = c.GrowTopic(ctx, "t", 2, client.GrowOptions{DryRun: true})
+	if took := time.Since(began); err != nil || took < metadata.QuietPeriod/2 {
+		t.Errorf("the dry run ended after %v with %v", took, err)
 	}
 }
