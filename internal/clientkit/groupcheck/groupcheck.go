@@ -34,8 +34,7 @@ func Find(ctx context.Context, c *client.Client, topic, group string) (*stat.Gro
 		return nil, err
 	}
 	groups := home.Groups
-	if len(home.Routes) > 0 {
-		all := spread.Collect(ctx, c, home, q, replicaGroupTimeout)
+	if all := spread.Collect(ctx, c, home, q, replicaGroupTimeout); all.Covers(topic) {
 		if err := spread.Incomplete(all.Unreachable()); err != nil {
 			return nil, err
 		}
