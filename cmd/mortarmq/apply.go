@@ -17,7 +17,7 @@ import (
 
 // applyRow is a line of apply.
 type applyRow struct {
-	Result string `json:"result"` // created or applied
+	Result string `json:"result"` // created or applied, or a plannedResult
 	Topic  string `json:"topic"`
 	Group  string `json:"group,omitempty"`
 }
@@ -33,23 +33,27 @@ the flags of 'topics create' and 'groups create'. A list repeats a flag, and kaf
                          "groups": {"billing": {"shared": true, "max-attempts": 10}}}}}
 
 apply deletes nothing. Topics, groups and settings that the file omits stay as they are, and "from" moves
-no existing group. It refuses a change that would remove messages: a lower retention, retention of unread
-messages, or new or earlier compaction, also through a Kafka config. While a group has a backlog, it also
-refuses stricter tags, max-age or idle-expiry, and the end of its order. Make such a change with
-'topics update' or 'groups update' first. More partitions are added unless 'topics update' would refuse.
+no existing group. It refuses a change that would remove or lose messages: a lower retention or durability,
+retention of unread messages, or new or earlier compaction, also through a Kafka config. While a group has a
+backlog, it also refuses stricter tags, max-age or idle-expiry, and the end of its order. Make such a change
+with 'topics update' or 'groups update' first. More partitions are added unless 'topics update' would refuse
+them, with the groups as the file declares them.
 A group that a worker created without settings becomes what the file declares, and keeps its position.
 
 apply checks the whole file before it changes anything. It stops at the first error, and is safe to repeat.
 --timeout applies to each topic and group. A dead-letter topic can be named only once it exists, which
 --check assumes.
 
-Columns: result (created or applied), topic, group.`,
+Columns: result (created or applied; with --dry-run, would_create, would_change or unchanged), topic, group.`,
 		Example: `  mortarmq apply topics.json
+  mortarmq apply topics.json --dry-run
   mortarmq apply topics.json --check`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	check := c.Flags().Bool("check", false, "only find what an empty broker would refuse, without connecting to one")
+	dryRun := c.Flags().Bool("dry-run", false, "compare the file with the broker, without changing anything")
+	c.MarkFlagsMutuallyExclusive("check", "dry-run")
 	convert := c.Flags().Bool("convert", false, convertUsage)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		topics, err := readDeclarations(inv, args[0])
@@ -71,6 +75,9 @@ Columns: result (created or applied), topic, group.`,
 		plans, err := a.plan(ctx, topics)
 		if err != nil {
 			return err
+		}
+		if *dryRun {
+			return invocation.PrintRows(inv, plannedRows(plans))
 		}
 		err = a.applyAll(ctx, plans)
 		return errors.Join(invocation.PrintRows(inv, a.done), err)
@@ -97,15 +104,43 @@ func (a *applier) plan(ctx context.Context, topics []declaredTopic) (plans []top
 		}
 		for _, g := range t.groups {
 			groupCtx, cancel := a.inv.RequestContext(ctx)
-			err := checkGroup(groupCtx, a.broker, t.name, g, a.convert)
+			group, err := planGroup(groupCtx, a.broker, t.name, g, a.convert)
 			cancel()
 			if err != nil {
 				return nil, fmt.Errorf("topics.%s.groups.%s: %w", t.name, g.name, settingsError(a.inv, err))
 			}
+			plan.groupPlans = append(plan.groupPlans, group)
+		}
+		topicCtx, cancel = a.inv.RequestContext(ctx)
+		err = plan.checkNewOrder(topicCtx, a.broker)
+		cancel()
+		if err != nil {
+			return nil, fmt.Errorf("topics.%s: %w", t.name, a.inv.BrokerError(err))
 		}
 		plans = append(plans, plan)
 	}
 	return plans, nil
+}
+
+// plannedRows returns the lines of a dry run.
+func plannedRows(plans []topicPlan) (rows []applyRow) {
+	for _, t := range plans {
+		rows = append(rows, applyRow{plannedResult(t.exists, t.changes || t.grows), t.name, ""})
+		for _, g := range t.groupPlans {
+			rows = append(rows, applyRow{plannedResult(g.exists, g.changes), t.name, g.name})
+		}
+	}
+	return rows
+}
+
+func plannedResult(exists, changes bool) string {
+	switch {
+	case !exists:
+		return "would_create"
+	case changes:
+		return "would_change"
+	}
+	return "unchanged"
 }
 
 func (a *applier) applyAll(ctx context.Context, plans []topicPlan) error {

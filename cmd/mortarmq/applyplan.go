@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
+	"github.com/mortarmq/mortarmq/internal/clientkit/spread"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,6 +24,14 @@ type topicPlan struct {
 	// request has the settings to send, or is nil. The topic has the settings after when the broker has applied them.
 	request []byte
 	after   metadata.TopicSettings
+	// groupPlans has an entry for each declared group.
+	groupPlans []groupPlan
+}
+
+// groupPlan is what apply has to do for a declared group.
+type groupPlan struct {
+	declaredGroup
+	exists, changes, becomesOrdered bool
 }
 
 // checkOffline returns what a broker without topics would refuse. It assumes that dead-letter topics exist.
@@ -67,14 +80,14 @@ func newPlan(t declaredTopic, before metadata.TopicSettings) (topicPlan, error) 
 	return plan, refusal(err)
 }
 
-// risks lists what the declaration would remove from a topic that has the settings before.
+// risks lists how the declaration would remove or lose messages of a topic that has the settings before.
 func (p *topicPlan) risks(before metadata.TopicSettings) []metadata.Risk {
 	// Repeating a policy that an earlier release stored without effect starts no compaction, but the file asks for it.
 	declared := p.after
 	if configs, _ := p.kafka.values(); configs[metadata.ConfigCleanupPolicy] != "" && declared.PolicyCompacts() {
 		declared.Compaction = metadata.Compacting
 	}
-	return before.Risks(declared, p.name)
+	return append(before.Risks(declared, p.name), before.DurabilityRisks(declared)...)
 }
 
 // refusal converts an error of package metadata, which may be nil.
@@ -94,7 +107,7 @@ func (g *declaredGroup) validSettings() (metadata.GroupSettings, error) {
 	return settings, refusal(err)
 }
 
-// planTopic compares a declaration with the broker's topic, and refuses a change that would remove messages.
+// planTopic compares a declaration with the broker's topic, and refuses a change that would remove or lose messages.
 func planTopic(ctx context.Context, c *client.Client, t declaredTopic) (topicPlan, error) {
 	existing, err := c.Lookup(ctx, t.name)
 	if errors.Is(err, client.ErrUnknownTopic) {
@@ -125,7 +138,7 @@ func planTopic(ctx context.Context, c *client.Client, t declaredTopic) (topicPla
 	return plan, err
 }
 
-// checkChange has the broker make a dry run of the change of settings, and refuses one that would remove messages.
+// checkChange has the broker make a dry run of the change of settings, and refuses one that has risks.
 func (p *topicPlan) checkChange(ctx context.Context, c *client.Client, before metadata.TopicSettings) error {
 	var effect client.Effect
 	if p.changes {
@@ -140,39 +153,92 @@ func (p *topicPlan) checkChange(ctx context.Context, c *client.Client, before me
 		return nil
 	}
 	what := risks[0].Effect
-	if effect.Messages > 0 {
+	if effect.Messages > 0 && risks[0].Key != string(clientadmin.TopicDurability) {
 		what += fmt.Sprintf(" (%d at once)", effect.Messages)
 	}
 	return exit.Refusedf("the new %s would %s: if you want that, set --%[1]s with "+
 		"'mortarmq topics update %[3]s', and apply again", flagOf(topicSettings, risks[0].Key), what, p.name)
 }
 
-// checkGroup validates a declaration, and refuses a change that puts the backlog of an existing group at risk.
-func checkGroup(ctx context.Context, c *client.Client, topic string, g declaredGroup, convert bool) error {
+// planGroup validates a declaration, and refuses a change that puts the backlog of an existing group at risk.
+func planGroup(ctx context.Context, c *client.Client, topic string, g declaredGroup, convert bool) (groupPlan, error) {
+	plan := groupPlan{declaredGroup: g}
 	before, err := readGroupSettings(ctx, c, topic, g.name)
 	if errors.Is(err, client.ErrUnknownTopic) || errors.Is(err, client.ErrUnknownGroup) {
-		_, err = g.validSettings()
-		return err
+		settings, err := g.validSettings()
+		plan.becomesOrdered = settings.Ordered
+		return plan, err
 	} else if err != nil {
-		return err
+		return plan, err
 	}
 	patch := g.settings.asPatch().JSON()
 	after, err := updating(patch)(&before)
-	if err != nil || after.Equal(&before) {
-		return refusal(err)
+	plan.exists, plan.changes, plan.becomesOrdered = true, !after.Equal(&before), after.Ordered && !before.Ordered
+	if err != nil || !plan.changes {
+		return plan, refusal(err)
 	}
 	if !convert || !before.IsConvertible(&after) {
 		// An older broker has no dry run, and a worker may declare its own group without the grant to update it.
 		_, err := c.PreviewUpdateGroup(ctx, topic, g.name, patch)
 		if err != nil && !errors.Is(err, client.ErrFeatureNotEnabled) && !errors.Is(err, client.ErrAccessDenied) {
-			return err
+			return plan, err
 		}
 	}
 	risks, err := risksOfChange(ctx, c, topic, g.name, &before, &after)
 	if err != nil || risks.backlog == 0 {
-		return err
+		return plan, err
 	}
-	return exit.Refusedf("the group has %s, and with the new %s it would %s: wait until it has finished them, or "+
+	return plan, exit.Refusedf("the group has %s, and with the new %s it would %s: wait until it has finished them, or "+
 		"set --%[2]s with 'mortarmq groups update %[4]s --topic %[5]s', and apply again",
 		risks.backlogText(), flagOf(groupSettings, risks.list[0].Key), risks.list[0].Effect, g.name, topic)
+}
+
+// checkNewOrder refuses a growth that the broker would refuse once the file's groups are ordered. The broker's dry run
+// covers only those that are ordered now. A topic that can grow is not spread, so one report has all of it.
+func (p *topicPlan) checkNewOrder(ctx context.Context, c *client.Client) error {
+	ordered := slices.DeleteFunc(slices.Clone(p.groupPlans), func(g groupPlan) bool { return !g.becomesOrdered })
+	if !p.grows || len(ordered) == 0 {
+		return nil
+	}
+	earlier, err := spread.Ask(ctx, c, protocol.Stats{Topic: p.name})
+	if err != nil {
+		return err
+	}
+	if err := ctxtime.Sleep(ctx, metadata.QuietPeriod); err != nil {
+		return err
+	}
+	now, err := spread.Ask(ctx, c, protocol.Stats{Topic: p.name})
+	if err != nil {
+		return err
+	}
+	const refused = "the topic cannot get more partitions now, because the file makes group %q ordered, and "
+	publishedEarlier, _ := countMessages(earlier)
+	published, stored := countMessages(now)
+	if published != publishedEarlier {
+		return exit.Refusedf(refused+"the topic is being published to: stop the producers", ordered[0].name)
+	}
+	for _, g := range ordered {
+		var backlog uint64
+		if i := slices.IndexFunc(now.Groups, func(s stat.Group) bool { return s.Group == g.name }); i >= 0 {
+			backlog = now.Groups[i].InFlight + now.Groups[i].Waiting
+		} else if g.start == protocol.StartEarliest {
+			backlog = stored
+		}
+		if backlog > 0 {
+			return exit.Refusedf(refused+"later messages would overtake its unfinished ones (%d): apply the file without "+
+				"the new partitions, stop the producers, and wait until the group has finished them", g.name, backlog)
+		}
+	}
+	return nil
+}
+
+// countMessages returns how many messages the topics of a report have ever had, and how many they still have.
+func countMessages(r *stat.Report) (published, stored uint64) {
+	for _, t := range r.Topics {
+		for _, p := range t.PartitionStats {
+			published += p.LastSeq
+			stored += p.Stored()
+		}
+	}
+	return published, stored
 }

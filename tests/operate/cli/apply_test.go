@@ -1,13 +1,17 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/fixture"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
 
 func declarations(t *testing.T, topics string) string {
@@ -20,13 +24,58 @@ func TestApply_AddsNoPartitionsUnderTheBacklogOfAGroupThatItOrders(t *testing.T)
 	succeed(t, d, "topics create t --partitions 1")
 	succeed(t, d, "sub t --group w --exit-empty")
 	succeed(t, d, "pub t first --key k")
-	file := declarations(t, `"t": {"partitions": 4, "groups": {"w": {"shared": true, "ordered": true}}}`)
-	out, refusal := runBoth(t, d, 4, "", "apply", file)
-	wantOutput(t, out, "applied\tt\tw\n")
-	wantCount(t, refusal, "wait until the group has finished them", 1)
+	file := declarations(t, `"a": {}, "t": {"partitions": 4, "groups": {"w": {"shared": true, "ordered": true},
+		"late": {"ordered": true, "from": "latest"}}}`)
+	withNewGroup := declarations(t, `"a": {}, "t": {"partitions": 4, "groups": {"new": {"ordered": true}}}`)
+	for _, args := range [][]string{{"apply", file}, {"apply", file, "--dry-run"}, {"apply", withNewGroup}} {
+		out, refusal := runBoth(t, d, 4, "", args...)
+		wantOutput(t, out, "")
+		wantCount(t, refusal, "wait until the group has finished them", 1)
+	}
+	wantError(t, d, 4, "there is no topic", "topics", "describe", "a")
+	wantLines(t, succeed(t, d, "groups describe w --settings"), "ordered\tfalse")
 	wantOutput(t, succeed(t, d, "sub t --group w --exit-empty"), "first\n")
 	succeed(t, d, "apply %s", file)
 	wantLines(t, succeed(t, d, "topics describe t"), "partitions\t4")
+}
+
+func TestApply_FindsTheProducersOfATopicThatItOrdersAndGrows(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	succeed(t, d, "topics create t --partitions 1")
+	producer, err := site.Dial(t, d.ClientAddr).NewProducer(t.Context(), "t", client.ProducerOptions{})
+	harness.Check(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	var publishing sync.WaitGroup
+	defer publishing.Wait()
+	defer stop()
+	publishing.Go(func() {
+		for ctx.Err() == nil {
+			_, _ = producer.Send(ctx, client.Record{}) // the refusal below shows that some arrive
+		}
+	})
+	file := declarations(t, `"t": {"partitions": 2, "groups": {"g": {"ordered": true, "from": "latest"}}}`)
+	await.Until(t, "the dry run sees the producer", func() error {
+		if _, said, _ := runAny(t, d, "", "apply", file, "--dry-run"); !strings.Contains(said, "being published to") {
+			return errors.New(said)
+		}
+		return nil
+	})
+}
+
+func TestApply_ADryRunListsTheChangesAndMakesNone(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	const before = `"grown": {"partitions": 1}, "same": {"groups": {"g": {}, "h": {"lease": "1m"}}}, "t": {}`
+	succeed(t, d, "apply %s", declarations(t, before))
+	file := declarations(t, `"grown": {"partitions": 2}, "new": {"groups": {"g": {}}}, "t": {"index": true},
+		"same": {"groups": {"g": {"lease": "1m"}, "h": {"lease": "1m"}}}`)
+	for range 2 {
+		wantOutput(t, succeed(t, d, "apply %s --dry-run", file), "would_change\tgrown\t\nwould_create\tnew\t\n"+
+			"would_create\tnew\tg\nunchanged\tsame\t\nwould_change\tsame\tg\nunchanged\tsame\th\nwould_change\tt\t\n")
+	}
+	succeed(t, d, "apply %s", file)
+	wantCount(t, succeed(t, d, "apply %s --dry-run", file), "unchanged", 7)
 }
 
 func TestApply_CreatesUpdatesAndDeletesNothing(t *testing.T) {

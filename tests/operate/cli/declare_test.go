@@ -79,6 +79,14 @@ var declarationTable = []declaration{
 		differs: configs{"apply": "would remove messages"},
 	},
 	{
+		before: `{}`, settings: `"durability":"local"`, keys: `"durability":"local"`, want: `{"durability":"local"}`,
+		differs: configs{"apply": "a failover can lose it: if you want that, set --durability"},
+	},
+	{
+		before: `{"durability":"memory"}`, settings: `"durability":"local"`, keys: `"durability":"local"`,
+		want: `{"durability":"local"}`,
+	},
+	{
 		settings: `"compact_max_lag_ms":90000000`, keys: `"compact-max-lag":"25h"`,
 		want: `{"kafka":{"max.compaction.lag.ms":"90000000"}}`,
 	},
@@ -288,7 +296,8 @@ func (v interfaces) commands(name string, d declaration) error {
 	return v.run(args...)
 }
 
-// apply also checks that --check predicts the result, unless that depends on an existing topic.
+// apply also checks that --check predicts the result, unless that depends on an existing topic, and that
+// --dry-run always does.
 func (v interfaces) apply(name string, d declaration) error {
 	topic := object(v.t, fmt.Sprintf(`"partitions": %d, "kafka-config": {}`, d.partitions))
 	if d.group {
@@ -300,8 +309,11 @@ func (v interfaces) apply(name string, d declaration) error {
 		topic["kafka-config"] = encode(v.t, d.kafka)
 	}
 	file := declarations(v.t, fmt.Sprintf("%q: %s", name, encode(v.t, topic)))
-	predicted, err := v.run("apply", "--check", file), v.run("apply", file)
-	if d.differs["apply"] == "" && firstLine(predicted) != firstLine(err) {
+	predicted, dryRun, err := v.run("apply", "--check", file), v.run("apply", "--dry-run", file), v.run("apply", file)
+	if firstLine(dryRun) != firstLine(err) {
+		v.t.Errorf("%s: --dry-run says %v, and apply %v", name, dryRun, err)
+	}
+	if (d.differs["apply"] == "" || d.before == "") && firstLine(predicted) != firstLine(err) {
 		v.t.Errorf("%s: --check says %v, and apply %v", name, predicted, err)
 	}
 	return err
