@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -57,16 +56,15 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	}
 	defer slots.receives.Release(user)
 	var acks *gateway.Settling
+	join := a.receivers.join
 	if in.Body != nil && len(in.Body.Ack) > 0 {
-		if err := a.checkGroupExists(ctx, &in.GroupPath); err != nil {
-			return out, err
-		}
+		join = a.receivers.joinExisting
 		acks = a.startSettling(ctx, &in.GroupPath, in.Body.Ack, gateway.Settlement{Action: protocol.SettleAck})
 		if acks.Err != nil {
 			return out, acks.Err
 		}
 	}
-	s, err := a.receivers.get(ctx, &in.GroupPath)
+	s, err := a.receivers.get(ctx, &in.GroupPath, join)
 	if err != nil {
 		return out, err
 	}
@@ -107,24 +105,6 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	}
 	chargesOf(ctx).onWritten = func() { w.RecordSendWait(r.Timer, callerOf(ctx).userAgent, "max", in.Max) }
 	return out, nil
-}
-
-// checkGroupExists keeps a receive with receipts from creating its group: they come from one that has existed, so the
-// name is mistyped or the group was deleted. It asks the leader only if the caller has no member here.
-func (a *API) checkGroupExists(ctx context.Context, p *GroupPath) error {
-	if s := a.receivers.pool.Find(keyOf(ctx, p)); s != nil {
-		defer s.Release(nil)
-		if s.Value.Consumer.Err() == nil {
-			return nil
-		}
-	}
-	return a.withClient(ctx, requestTimeout, func(ctx context.Context, c *client.Client) error {
-		if exists, err := c.HasGroup(ctx, p.Topic, p.Group); exists || err != nil {
-			return err
-		}
-		return fmt.Errorf("topic %q has no group %q to acknowledge in: check the name, or omit ack to create the group: %w",
-			p.Topic, p.Group, protocol.CodeUnknownGroup)
-	})
 }
 
 // isolateLastAttempt reduces messages to one, if it has failed before and is on its last attempt. A script that dies of

@@ -2,10 +2,12 @@ package httpapi
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/net/gateway"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
@@ -48,14 +50,16 @@ func keyOf(ctx context.Context, p *GroupPath) gateway.Key {
 }
 
 // get returns the request's receiver, which must be released. It replaces one whose membership has ended.
-func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[*gateway.Worker], error) {
+func (rs *receivers) get(
+	ctx context.Context, p *GroupPath, join gateway.Opener[*gateway.Worker],
+) (*gateway.Session[*gateway.Worker], error) {
 	from, key := callerOf(ctx).identity(), keyOf(ctx, p)
-	s, err := rs.pool.Get(ctx, from, key, rs.join)
+	s, err := rs.pool.Get(ctx, from, key, join)
 	if err != nil || s.Value.Consumer.Err() == nil {
 		return s, err
 	}
 	s.Release(client.ErrClosed)
-	return rs.pool.Get(ctx, from, key, rs.join)
+	return rs.pool.Get(ctx, from, key, join)
 }
 
 func (rs *receivers) join(ctx context.Context, s *gateway.Session[*gateway.Worker]) (*gateway.Worker, error) {
@@ -65,4 +69,17 @@ func (rs *receivers) join(ctx context.Context, s *gateway.Session[*gateway.Worke
 		return nil, err
 	}
 	return rs.workers.Add(s.Key, s.Account, k), nil
+}
+
+// joinExisting is join for a request with receipts. They come from a group that has existed, so a missing one is
+// mistyped or deleted, and must not be created.
+func (rs *receivers) joinExisting(ctx context.Context, s *gateway.Session[*gateway.Worker]) (*gateway.Worker, error) {
+	switch exists, err := s.Client.HasGroup(ctx, s.Key.Topic, s.Key.Group); {
+	case err != nil:
+		return nil, err
+	case !exists:
+		return nil, fmt.Errorf("topic %q has no group %q: check the name, or omit ack to create the group: %w",
+			s.Key.Topic, s.Key.Group, protocol.CodeUnknownGroup)
+	}
+	return rs.join(ctx, s)
 }
