@@ -22,9 +22,9 @@ type Refusal string
 func (r Refusal) Error() string { return string(r) }
 func (r Refusal) Unwrap() error { return protocol.CodeGroupExistsMismatch }
 
-// Find returns the statistics of a group in all its replica groups, or nil if it does not exist.
+// Find returns the statistics of a group in the replica groups that respond, or nil if it does not exist.
 func Find(ctx context.Context, c *client.Client, topic, group string) (*stat.Group, error) {
-	// The lookup also takes c to the leader, and reports a missing grant, for which statistics only leave the group out.
+	// The lookup reports a missing grant, for which statistics would only leave the group out.
 	if exists, err := c.HasGroup(ctx, topic, group); !exists {
 		return nil, err
 	}
@@ -35,9 +35,6 @@ func Find(ctx context.Context, c *client.Client, topic, group string) (*stat.Gro
 	}
 	groups := home.Groups
 	if all := spread.Collect(ctx, c, home, q, replicaGroupTimeout); all.Covers(topic) {
-		if err := spread.Incomplete(all.Unreachable()); err != nil {
-			return nil, err
-		}
 		_, groups = all.Merge()
 	}
 	if len(groups) == 0 {

@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/clientkit/groupcheck"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
+	"github.com/mortarmq/mortarmq/internal/clientkit/spread"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -62,6 +64,9 @@ func checkUnused(ctx context.Context, c *client.Client, p *GroupPath) error {
 	g, err := groupcheck.Find(ctx, c, p.Topic, p.Group)
 	if g == nil {
 		return err
+	}
+	if err := spread.Incomplete(g.Unreachable); err != nil {
+		return fmt.Errorf("cannot check whether group %q has members (force=true skips the check): %w", p.Group, err)
 	}
 	g.Members = slices.DeleteFunc(g.Members, func(m stat.Member) bool { return m.HTTP })
 	return groupcheck.Unused(g, "force=true")

@@ -51,6 +51,9 @@ func TestCLI_CoversASpreadTopicAndNamesAnUnreachableGroup(t *testing.T) {
 	wantOutput(t, ok("", "sub", "orders", "--partition", "2", "--exit-empty"), "b\nc\n")
 	wantError(t, d, 4, `there is no group "nobody"`, "groups", "describe", "nobody", "--timeout", "2m")
 
+	otherFrom := strings.Fields("groups create billing --topic orders --from latest --timeout 2m")
+	wantOutput(t, run(t, d, 4, "", otherFrom...), "mismatch\n")
+
 	dryRun := func(command string) []string { return strings.Fields(command + " --dry-run --timeout 2m") }
 	wantNote(t, d, "skip 3 unfinished", dryRun("groups reset billing --topic orders --to latest")...)
 	wantNote(t, d, "skip 2 unfinished", dryRun("groups reset billing --topic orders --to latest --partition 2")...)
