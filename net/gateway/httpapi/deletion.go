@@ -69,5 +69,5 @@ func checkUnused(ctx context.Context, c *client.Client, p *GroupPath) error {
 		return fmt.Errorf("cannot check whether group %q has members (force=true skips the check): %w", p.Group, err)
 	}
 	g.Members = slices.DeleteFunc(g.Members, func(m stat.Member) bool { return m.HTTP })
-	return groupcheck.Unused(g, "force=true")
+	return groupcheck.Unused(g, "force=true in the HTTP API")
 }
