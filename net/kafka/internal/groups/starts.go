@@ -13,9 +13,12 @@ import (
 const (
 	// maxTotalStartBytes bounds the starts of all groups, which count as offsets do. At most maxGroups groups have any.
 	maxTotalStartBytes = 16 << 20
-	// startRetention is how long starts outlive the last use of their group. The alert rules take a group for abandoned
-	// after the same time.
-	startRetention = 24 * time.Hour
+	// startRetention is how long starts outlive the last use of their group. A group that is scaled to zero needs them
+	// as long as it would need offsets: without a position it has no lag, so new messages would raise no alert.
+	startRetention = offsetRetention
+	// crowdedStartRetention applies instead while the table is over half full, so that programs which make up a name at
+	// each run leave space for other groups.
+	crowdedStartRetention = 24 * time.Hour
 	// maxFirstFetchDelay is how long after its assignment a member may begin to read, and still be recognized.
 	maxFirstFetchDelay = time.Minute
 	// consoleGroupPrefix begins the names that Kafka's console consumer makes up. It commits nothing in such a group,
@@ -165,15 +168,18 @@ func (s *startTable) remove(group string, gone func(partition) bool) {
 func (s *startTable) removeGroup(group string) { s.remove(group, func(partition) bool { return true }) }
 
 // removeObsolete deletes the starts that a commit has replaced, and those of deleted topics. If expire is set, it
-// also deletes those of abandoned groups.
+// also deletes those of groups that have no offsets and have long been unused.
 func (s *startTable) removeObsolete(o *offsetStore, index topicIndex, inUse func(group string) bool, expire bool) {
-	now := o.now()
+	now, retention := o.now(), startRetention
+	if len(s.byGroup) > maxGroups/2 || s.usedBytes > maxTotalStartBytes/2 {
+		retention = crowdedStartRetention
+	}
 	for name, g := range s.byGroup {
 		if inUse(name) {
 			s.noteUse(name, now)
 		}
-		abandoned := expire && o.byGroup[name] == nil && now.Sub(g.lastUsed) > startRetention
-		s.remove(name, func(p partition) bool { return abandoned || o.hasOffset(name, p) || p.findTopic(index) == nil })
+		expired := expire && o.byGroup[name] == nil && now.Sub(g.lastUsed) > retention
+		s.remove(name, func(p partition) bool { return expired || o.hasOffset(name, p) || p.findTopic(index) == nil })
 	}
 }
 

@@ -55,7 +55,7 @@ func TestStarts_AreStoredOnlyOnceTheLevelAllowsIt(t *testing.T) {
 	})
 }
 
-func TestStarts_ExpireADayAfterTheirLastUseUnderAnyLeader(t *testing.T) {
+func TestStarts_ExpireAWeekAfterTheirLastUseUnderAnyLeader(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.failOverWithStarts()
 		r.noteFirstFetch("abandoned", first, 3)

@@ -106,19 +106,41 @@ type oneTopic struct{}
 
 func (oneTopic) Topic(id uint16) (*port.Topic, bool) { return new(port.Topic), id == 0 }
 
-func TestStarts_EndWithACommitTheirTopicOrADayWithoutUse(t *testing.T) {
+func TestStarts_EndWithACommitTheirTopicOrAWeekWithoutUse(t *testing.T) {
 	var s startTable
 	now := time.Now()
 	for _, group := range []string{"committed", "abandoned", "hung"} {
 		s.noteAssigned(group, partition{}, 0, now.Add(-startRetention-time.Second))
 	}
 	s.noteAssigned("crashing", partition{}, 0, now.Add(-time.Hour))
+	s.noteAssigned("scaled to zero", partition{}, 0, now.Add(-25*time.Hour))
 	s.noteAssigned("deleted", partition{topicID: 1}, 0, now)
 	o := &offsetStore{byGroup: map[string]*groupOffsets{"committed": {partitions: map[partition]committedOffset{{}: {}}}}}
 	o.table = new(fakeTable)
 	s.removeObsolete(o, oneTopic{}, func(group string) bool { return group == "hung" }, true)
-	if len(s.byGroup) != 2 || s.of("hung") == nil || s.of("crashing") == nil {
+	if len(s.byGroup) != 3 || s.of("hung") == nil || s.of("crashing") == nil || s.of("scaled to zero") == nil {
 		t.Errorf("%v remain", s.byGroup)
+	}
+}
+
+func TestStarts_LastOnlyADayWhileTheTableIsOverHalfFull(t *testing.T) {
+	for name, size := range map[string]struct{ groups, partitions int }{
+		"many groups":     {maxGroups / 2, 1},
+		"many partitions": {1, maxTotalStartBytes / 2 / rowOverheadBytes},
+	} {
+		var s startTable
+		now := time.Now()
+		for group := range size.groups {
+			for i := range size.partitions {
+				s.noteAssigned(fmt.Sprint(group), partition{index: uint16(i), incarnation: uint64(i >> 16)}, 0, now)
+			}
+		}
+		s.noteAssigned("recent", partition{}, 0, now.Add(-23*time.Hour))
+		s.noteAssigned("old", partition{}, 0, now.Add(-25*time.Hour))
+		s.removeObsolete(&offsetStore{table: new(fakeTable)}, oneTopic{}, func(string) bool { return false }, true)
+		if s.of("recent") == nil || s.of("old") != nil {
+			t.Errorf("%s: the recent group has %v, and the old one %v", name, s.of("recent"), s.of("old"))
+		}
 	}
 }
 
