@@ -24,6 +24,8 @@ type StatsList uint8
 const (
 	ListTopics StatsList = iota + 1
 	ListGroups
+	// ListKafkaGroups lists the Kafka groups of Topic with their positions, all in one page. It needs FeaturePreview.
+	ListKafkaGroups
 )
 
 // MaxStatsLen is the size limit of a STATS result.
@@ -50,7 +52,7 @@ func (m *Stats) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpStats}
 	*m = Stats{Routes: r.atMost("routes", 1) == 1, Unsettled: r.atMost("unsettled", 1) == 1, Topic: r.string8("topic"), Group: r.string8("group")}
 	if r.err == nil && r.off < len(payload) && payload[r.off] != 0 {
-		m.List = StatsList(r.atMost("list", uint8(ListGroups)))
+		m.List = StatsList(r.atMost("list", uint8(ListKafkaGroups)))
 		m.AfterTopic, m.AfterGroup = r.string8("after_topic"), r.string8("after_group")
 	}
 	return r.end()

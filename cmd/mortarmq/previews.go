@@ -11,7 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
-	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // changeFlags are --dry-run and --yes, for a command that can remove, skip or repeat messages.
@@ -71,13 +70,9 @@ func previewRemoval(
 		if err != nil {
 			return nil, err
 		}
-		var kafka []stat.KafkaGroup
-		if e.Messages > 0 {
-			kafka = topicReport(ctx, inv, topic).KafkaGroups
-		}
 		counting, cancel := inv.RequestContext(ctx)
 		defer cancel()
-		return preview.Removal(counting, c, cause, topic, &e, kafka)
+		return preview.Removal(counting, c, cause, topic, &e)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -34,43 +33,21 @@ func warnResetOrder(ctx context.Context, inv *invocation.Invocation, c *client.C
 	}
 }
 
-// topicReport returns the groups of a topic. If it cannot, it says so, because no warning would look like no loss.
-func topicReport(ctx context.Context, inv *invocation.Invocation, topic string) *admin.Report {
-	var report *admin.Report
-	err := admin.New(inv).CheckSameBroker(ctx, topic, "")
-	if err == nil {
-		report, err = admin.New(inv).QuickStats(ctx, topic, "")
-	}
-	if err == nil {
-		return report
-	}
-	const note = "cannot check which Kafka groups would lose unread messages"
-	switch {
-	case errors.Is(err, admin.ErrNotFound), errors.Is(err, admin.ErrDenied): // the change itself reports those
-	case errors.Is(err, context.DeadlineExceeded): // the error blames --server, but another replica group may be down
-		inv.Note("%s: the statistics did not arrive within %v", note, inv.Timeout)
-	default:
-		inv.Note("%s: %v", note, err)
-	}
-	return new(admin.Report)
-}
-
 // warnPurgeOrder names the ordered groups whose running handlers a purge may overtake.
 func warnPurgeOrder(ctx context.Context, inv *invocation.Invocation, topic string, r *preview.Report) {
 	if !slices.ContainsFunc(r.Groups, func(g preview.Group) bool { return !g.Kafka }) {
 		return
 	}
-	report, err := admin.New(inv).QuickStats(ctx, topic, "")
-	if err != nil {
-		return // the preview has reported that
-	}
-	for _, g := range report.Groups {
-		var order groupOrder
-		if g.InFlight > 0 && json.Unmarshal(g.Settings, &order) == nil && order.Ordered {
-			inv.Note("warning: group %q is ordered, but a key's next message may start while a purged one "+
-				"is still being handled; pause the group and let it finish first", g.Group)
+	_ = inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+		groups, err := clientadmin.New(c).Groups(ctx, topic)
+		for _, g := range groups {
+			if g.InFlight > 0 && readGroupOrder(ctx, c, topic, g.Name).Ordered {
+				inv.Note("warning: group %q is ordered, but a key's next message may start while a purged one "+
+					"is still being handled; pause the group and let it finish first", g.Name)
+			}
 		}
-	}
+		return err
+	})
 }
 
 // warnRetention names the Kafka groups that lag, if settings limit the retention.
@@ -83,8 +60,19 @@ func warnRetention(ctx context.Context, inv *invocation.Invocation, topic string
 		(!limits(clientadmin.TopicRetention) && !limits(clientadmin.TopicRetentionBytes)) {
 		return
 	}
-	for g, t := range stat.KafkaPositions(topicReport(ctx, inv, topic).KafkaGroups) {
-		if t.Topic == topic && t.ShownLag() != 0 {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout/3) // another replica group may be down
+	defer cancel()
+	c, err := inv.Dial(ctx)
+	if err != nil {
+		return // the change itself reports that
+	}
+	defer c.Close()
+	groups, err := preview.KafkaGroups(ctx, c, topic)
+	if err != nil && !errors.Is(err, client.ErrAccessDenied) { // no warning would look like no loss
+		inv.Note("cannot check which Kafka groups would lose unread messages: %v", err)
+	}
+	for g, t := range stat.KafkaPositions(groups) {
+		if t.ShownLag() != 0 {
 			inv.Note("warning: retention does not wait for Kafka group %q, which has not read all messages", g.Group)
 		}
 	}

@@ -7,6 +7,8 @@ const MaxListed = 4000
 type Listing struct {
 	Topics []TopicSummary `json:"topics,omitempty"`
 	Groups []GroupSummary `json:"groups,omitempty"`
+	// KafkaGroups has only the topic that was asked for.
+	KafkaGroups []KafkaGroup `json:"kafka_groups,omitempty"`
 	// More says that another page follows.
 	More bool `json:"more,omitempty"`
 	// Spread says that other replica groups may hold parts of the topics in the request.

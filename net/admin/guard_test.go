@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -70,10 +71,39 @@ func TestLists_FailWhileTheMetadataIsQuarantined(t *testing.T) {
 	if json.Unmarshal([]byte(body), &broker) != nil || broker.MetadataState != "quarantined" {
 		t.Errorf("/broker: %s", body)
 	}
-	for _, q := range []protocol.Stats{{List: protocol.ListTopics}, {List: protocol.ListGroups}, {Topic: "t"}} {
+	for _, q := range []protocol.Stats{
+		{List: protocol.ListTopics}, {List: protocol.ListGroups}, {List: protocol.ListKafkaGroups, Topic: "t"}, {Topic: "t"},
+	} {
 		_, err := Stats(source)(t.Context(), q, func(string, string) bool { return true })
 		if !errors.Is(err, protocol.CodeMetadataQuarantined) {
 			t.Errorf("STATS %+v: %v", q, err)
 		}
+	}
+}
+
+// kafkaSource is a leader with these Kafka groups.
+type kafkaSource struct {
+	fakeSource
+	groups []stat.KafkaGroup
+}
+
+func (s *kafkaSource) Snapshot(context.Context, coord.Query) (*Snapshot, error) {
+	return &Snapshot{Coord: new(coord.Stats), Kafka: s.groups}, nil
+}
+
+func TestStats_ListsOnlyTheVisibleKafkaGroupsOfOneTopic(t *testing.T) {
+	source := &kafkaSource{groups: []stat.KafkaGroup{
+		{Group: "billing", Topics: []stat.KafkaTopic{{Topic: "orders"}, {Topic: "other"}}},
+		{Group: "hidden", Topics: []stat.KafkaTopic{{Topic: "orders"}}},
+		{Group: "elsewhere", Topics: []stat.KafkaTopic{{Topic: "other"}}},
+	}}
+	q := protocol.Stats{List: protocol.ListKafkaGroups, Topic: "orders"}
+	text, err := Stats(source)(t.Context(), q, func(_, group string) bool { return group != "hidden" })
+	var got stat.Listing
+	if err := errors.Join(err, json.Unmarshal(text, &got)); err != nil {
+		t.Fatal(err)
+	}
+	if g := got.KafkaGroups; len(g) != 1 || g[0].Group != "billing" || len(g[0].Topics) != 1 {
+		t.Errorf("got %s", text)
 	}
 }

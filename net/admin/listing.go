@@ -48,3 +48,18 @@ func listPage(
 	page.Groups = page.Groups[:min(len(page.Groups), stat.MaxListed)]
 	return json.Marshal(page)
 }
+
+// listKafkaGroups returns the result of a STATS request that lists the Kafka groups of a topic.
+func listKafkaGroups(
+	ctx context.Context, src Source, topic string, visible func(topic, group string) bool,
+) ([]byte, error) {
+	noNativeGroups := &coord.Filter{Keep: func(_, _ string) bool { return false }}
+	snap, err := Listing(ctx, src, coord.Query{Groups: true, Topic: topic, Filter: noNativeGroups})
+	if err != nil {
+		return nil, err
+	}
+	wanted := &coord.Filter{Keep: func(read, group string) bool { return read == topic && visible(read, group) }}
+	return json.Marshal(stat.Listing{
+		KafkaGroups: withVisibleKafkaGroups(snap, wanted).Kafka, Spread: snap.Placement.Spans(topic),
+	})
+}

@@ -77,7 +77,7 @@ func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group s
 		case base.LeaderID != base.NodeID:
 			return nil, &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: fmt.Sprintf("leader=%d %s", base.LeaderID, base.LeaderAddr)}
 		}
-		if q.List != 0 {
+		if q.List == protocol.ListTopics || q.List == protocol.ListGroups {
 			return listPage(ctx, src, q, visible)
 		}
 		if q.Group == "" {
@@ -85,6 +85,9 @@ func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group s
 				return nil, err
 			}
 			defer wideReport.Release(1)
+		}
+		if q.List == protocol.ListKafkaGroups {
+			return listKafkaGroups(ctx, src, q.Topic, visible)
 		}
 		report, err := Report(ctx, src, base, q, visible)
 		if err != nil {

@@ -2,11 +2,44 @@ package preview
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"math"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
+
+// KafkaGroups returns the Kafka groups of a topic, whichever node c was dialed to. It asks the leader, because a
+// follower's offsets can be old.
+func KafkaGroups(ctx context.Context, c *client.Client, topic string) ([]stat.KafkaGroup, error) {
+	found, err := listKafkaGroups(ctx, c, topic)
+	if err != nil || !found.Spread {
+		return found.KafkaGroups, err
+	}
+	route, err := c.Route(ctx, topic)
+	if errors.Is(err, client.ErrNotSpread) { // a dead-letter topic
+		return found.KafkaGroups, nil
+	} else if err != nil {
+		return nil, err
+	}
+	// Kafka's clients see a spread topic only if its first share is in the home, which has all their groups.
+	home, err := c.ShareClient(route.Shares[0])
+	if err != nil {
+		return nil, err
+	}
+	found, err = listKafkaGroups(ctx, home, topic)
+	return found.KafkaGroups, err
+}
+
+func listKafkaGroups(ctx context.Context, c *client.Client, topic string) (found stat.Listing, err error) {
+	text, err := c.ShareStats(ctx, protocol.Stats{List: protocol.ListKafkaGroups, Topic: topic})
+	if err == nil {
+		err = json.Unmarshal(text, &found)
+	}
+	return found, err
+}
 
 // OffsetMove is the reset of a Kafka group in one partition.
 type OffsetMove struct {

@@ -18,8 +18,22 @@ const (
 	Retention     Cause = "With these settings, the next retention check"
 )
 
-// Removal describes the preview of a change that removes messages from a topic. kafka may have groups of other topics.
-func Removal(
+// Removal describes the preview of a change that removes messages from a topic.
+func Removal(ctx context.Context, c *client.Client, cause Cause, topic string, e *client.Effect) (*Report, error) {
+	var kafka []stat.KafkaGroup
+	var kafkaErr error
+	if e.Messages > 0 {
+		kafka, kafkaErr = KafkaGroups(ctx, c, topic)
+	}
+	r, err := RemovalForGroups(ctx, c, cause, topic, e, kafka)
+	if err == nil && kafkaErr != nil {
+		r.say("It is unknown which Kafka groups lose unread messages: %v.", kafkaErr)
+	}
+	return r, err
+}
+
+// RemovalForGroups is Removal for the given Kafka groups.
+func RemovalForGroups(
 	ctx context.Context, c *client.Client, cause Cause, topic string, e *client.Effect, kafka []stat.KafkaGroup,
 ) (*Report, error) {
 	r := newReport(topic, e)

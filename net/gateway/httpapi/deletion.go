@@ -22,7 +22,7 @@ type deleteTopicInput struct {
 func (a *API) deleteTopic(ctx context.Context, c *client.Client, in *deleteTopicInput) (Outcome, error) {
 	if in.DryRun {
 		e, err := c.PreviewDeleteTopic(ctx, in.Topic)
-		return dryRunResult(a.describeRemoval(ctx, c, preview.TopicDeletion, in.Topic, &e, err))
+		return dryRunResult(describeRemoval(ctx, c, preview.TopicDeletion, in.Topic, &e, err))
 	}
 	if _, err := c.Lookup(ctx, in.Topic); err != nil {
 		return Outcome{}, err

@@ -22,17 +22,13 @@ func dryRunResult(effect *preview.Report, err error) (Outcome, error) {
 }
 
 // describeRemoval completes the preview of a change that removes messages, unless that has failed with err.
-func (a *API) describeRemoval(
+func describeRemoval(
 	ctx context.Context, c *client.Client, cause preview.Cause, topic string, e *client.Effect, err error,
 ) (*preview.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	snap, err := a.kafkaSnapshot(ctx, topic, "")
-	if err != nil {
-		return nil, err
-	}
-	return preview.Removal(ctx, c, cause, topic, e, snap.Kafka)
+	return preview.Removal(ctx, c, cause, topic, e)
 }
 
 // describeKafkaChange calls describe with a client that has the caller's rights. refusal may be nil.

@@ -58,7 +58,7 @@ func (a *API) purge(
 	if dryRun {
 		// A leader of release 0.9.0 has only the dry run without an effect.
 		if e, err := c.PreviewPurge(ctx, topic, before); !errors.Is(err, client.ErrFeatureNotEnabled) {
-			effect, err := a.describeRemoval(ctx, c, preview.Purge, topic, &e, err)
+			effect, err := describeRemoval(ctx, c, preview.Purge, topic, &e, err)
 			return purgeResult{e.Messages, e.Starts[partition], Previewed{effect}}, err
 		}
 	}

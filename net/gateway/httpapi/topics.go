@@ -131,5 +131,5 @@ func (a *API) updateTopic(ctx context.Context, c *client.Client, in *updateTopic
 		return Outcome{Result: "updated"}, c.UpdateTopic(ctx, in.Topic, in.Body.Settings)
 	}
 	e, err := c.PreviewUpdateTopic(ctx, in.Topic, in.Body.Settings)
-	return dryRunResult(a.describeRemoval(ctx, c, preview.Retention, in.Topic, &e, err))
+	return dryRunResult(describeRemoval(ctx, c, preview.Retention, in.Topic, &e, err))
 }

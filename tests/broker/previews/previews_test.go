@@ -116,7 +116,8 @@ func (x *trial) previewAndChange(t *testing.T, b *broker) {
 	check(t, err)
 	x.expect(e)
 	kafka := x.someKafkaGroup(t, b)
-	report, err := preview.Removal(testContext(t), b.client, preview.Purge, x.topic, &e, []stat.KafkaGroup{kafka})
+	report, err := preview.RemovalForGroups(testContext(t), b.client, preview.Purge, x.topic, &e,
+		[]stat.KafkaGroup{kafka})
 	check(t, err)
 	if e.Approximate || !maps.Equal(x.isDelayed, x.stored(t, b)) {
 		t.Errorf("the preview is approximate, or has changed the topic: %+v", e)

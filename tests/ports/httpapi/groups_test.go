@@ -35,6 +35,8 @@ type groupSite struct {
 	t                *testing.T
 	ca               *testca.Authority
 	leader, follower int
+	// onlyFollower keeps the leader's addresses from the commands.
+	onlyFollower bool
 	api              caller
 }
 
@@ -64,9 +66,12 @@ func (s groupSite) in(t *testing.T) groupSite {
 func (s groupSite) cli(user, line string, code int, want ...string) string {
 	s.t.Helper()
 	token := fixture.File(s.t, "token", user)
-	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
+	servers, admins := s.Addrs(), s.Node(s.follower).AdminAddr+","+s.Node(s.leader).AdminAddr
+	if s.onlyFollower {
+		servers, admins = s.Node(s.follower).ClientAddr, s.Node(s.follower).AdminAddr
+	}
 	args := append(strings.Fields(line),
-		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--tls-ca", s.ca.File, "--timeout", "1m")
+		"--server", servers, "--admin", admins, "--token-file", token, "--tls-ca", s.ca.File, "--timeout", "1m")
 	var out string
 	s.attempt(line, args[0] == "trace" || args[1] == "list" || args[1] == "describe", func() error {
 		stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
@@ -229,6 +234,12 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	s.cli("root", "topics purge --dry-run --partition 1 --before 151 "+kind, 0, group+" loses 50 unfinished")
 	s.cli("root", "topics update --retention 7d "+kind, 0, "does not wait for "+group)
 	s.cli("root", "topics set --retention-bytes 10GiB "+kind, 0, "does not wait for "+group)
+	alone := s
+	alone.onlyFollower = true
+	alone.cli("operator", "topics purge --dry-run "+kind, 0, group+" loses 600 unfinished")
+	alone.cli("operator", "topics delete --dry-run "+kind, 0, group+" loses 600 unfinished")
+	alone.cli("operator", "topics update --dry-run --retention 7d "+kind, 0, "does not wait for "+group)
+	s.api.ok("DELETE topics/"+kind+"?dry_run", "", "effect.groups.0.skipped=600", "effect.groups.0.members=1")
 	for _, harmless := range []string{"topics purge --dry-run --partition 1 --before 101 ", "topics set "} {
 		if out := s.cli("root", harmless+kind, 0); strings.Contains(out, group) {
 			s.t.Errorf("%s: %s", harmless, out)
