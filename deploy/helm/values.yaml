@@ -81,6 +81,9 @@ backup:
   existingSecret: ""
   # A service account with a web identity that may use the bucket.
   serviceAccountName: ""
+  # For all pods that use the backup. They hold files that those variables name, such as the CA in AWS_CA_BUNDLE.
+  extraVolumes: []
+  extraVolumeMounts: []
   # The rest describes the volume.
   existingClaim: ""
   # By default twice storage.size, and at least 100Gi.

@@ -16,6 +16,9 @@
   persistentVolumeClaim:
     claimName: {{ include "mortarmq.backupClaim" . | quote }}
 {{- end }}
+{{- range .Values.backup.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- /*
@@ -37,6 +40,9 @@ every storage class can grow a claim, so one that Helm finds keeps its size.
 {{- $backup := (first .).Values.backup }}
 {{- if not $backup.url }}
   - {name: backup, mountPath: /backup, readOnly: {{ last . }}}
+{{- end }}
+{{- range $backup.extraVolumeMounts }}
+  - {{ toJson . }}
 {{- end }}
 {{- with $backup.existingSecret }}
 envFrom:

@@ -118,6 +118,33 @@ jobs: {podLabels: {mesh: none}, podAnnotations: {mesh: none}}`)
 	}
 }
 
+func TestInteropChart_TheStoresCAReachesEveryPodThatUsesTheBackup(t *testing.T) {
+	t.Parallel()
+	for _, url := range []string{"", "s3://bucket"} {
+		all := objects{}
+		for _, base := range everyPod {
+			maps.Copy(all, render(t, strings.Replace(base, "backup: {", fmt.Sprintf(`backup: {url: %q, existingSecret: store,
+  extraVolumes: [{name: ca, configMap: {name: company}}], extraVolumeMounts: [{name: ca, mountPath: /ca}], `, url), 1)))
+		}
+		users := 0
+		for name, pod := range all.pods() {
+			container := field(pod, "spec", "containers", 0)
+			usesStore := field(container, "envFrom") != nil
+			hasVolume := strings.Contains(fmt.Sprint(field(pod, "spec", "volumes")), "configMap:map[name:company] name:ca")
+			hasMount := strings.Contains(fmt.Sprint(field(container, "volumeMounts")), "mountPath:/ca name:ca")
+			if hasVolume != usesStore || hasMount != usesStore {
+				t.Errorf("with the URL %q, %s has the spec %v", url, name, field(pod, "spec"))
+			}
+			if usesStore {
+				users++
+			}
+		}
+		if users != 10 { // two CronJobs, the writer, the check, three restores and three standbys
+			t.Errorf("with the URL %q, %d pods use the store", url, users)
+		}
+	}
+}
+
 func TestInteropChart_NoPodStartsBeforeItsServiceAccount(t *testing.T) {
 	t.Parallel()
 	o := render(t, everyPod[0]+"serviceAccount: {create: true}")
