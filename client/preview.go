@@ -29,6 +29,8 @@ type Effect struct {
 	// Risks says what new settings make the topic or group remove, skip, reorder or lose from then on, as in
 	// "skip older messages". The wording can change.
 	Risks []string
+	// Compacts reports that new settings make compaction begin, or remove messages sooner. No count includes those.
+	Compacts bool
 	// Refusal is why a reset would be refused while the group has members, or empty.
 	Refusal string
 	// Moves are those of a reset.
@@ -78,7 +80,7 @@ func (c *Client) PreviewDeleteGroup(ctx context.Context, topic, group string) (E
 }
 
 // PreviewUpdateTopic checks a patch as UpdateTopic does, and returns what retention would remove at its next check. It
-// does not count the messages that expire later.
+// does not count the messages that expire later, or those that compaction removes.
 func (c *Client) PreviewUpdateTopic(ctx context.Context, topic string, patch []byte) (Effect, error) {
 	return c.previewOfTopic(ctx, topic, mergeSettingsFlags, patch)
 }
@@ -88,7 +90,8 @@ func (c *Client) PreviewSetTopic(ctx context.Context, topic string, settings []b
 	return c.previewOfTopic(ctx, topic, protocol.DeclareFlagSettings|protocol.DeclareFlagUpdate, settings)
 }
 
-// PreviewUpdateGroup checks a patch as UpdateGroup does, and returns its Risks. It counts no messages.
+// PreviewUpdateGroup checks a patch as UpdateGroup does, and returns its Risks. It counts the unfinished messages that
+// new tags or a new maximum age make the group skip, but not those that arrive or grow too old later.
 func (c *Client) PreviewUpdateGroup(ctx context.Context, topic, group string, patch []byte) (Effect, error) {
 	return c.preview(ctx, protocol.Declare{
 		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | mergeSettingsFlags, Settings: patch,
@@ -159,6 +162,7 @@ func (e *Effect) add(r *protocol.PreviewResult, firstPartition uint16) {
 	if e.Risks == nil { // the replica groups have the same settings
 		e.Risks = r.Risks
 	}
+	e.Compacts = e.Compacts || r.Compacts
 	e.Refusal = cmp.Or(e.Refusal, r.Refusal)
 	for _, p := range r.Positions {
 		p.Partition += firstPartition

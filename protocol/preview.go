@@ -102,6 +102,7 @@ func (m *Declare) hasPreview() bool {
 //	count u16 | count times: partition u16 | start u64
 //	count u16 | count times: messages u64
 //	count u16 | count times: risk_len u16 | risk
+//	compacts u8
 type PreviewResult struct {
 	// Messages counts the stored messages that would be removed, and Delayed those of them that are neither due nor
 	// cancelled.
@@ -121,6 +122,8 @@ type PreviewResult struct {
 	RangeCounts []uint64
 	// Risks says what new settings make the topic or group do from then on, as in "skip older messages".
 	Risks []string
+	// Compacts is set if new settings make compaction begin, or remove messages sooner. No count includes those.
+	Compacts bool
 }
 
 // GroupEffect is what a change does to a consumer group. It counts only messages that the group would be sent.
@@ -166,6 +169,7 @@ func (m *PreviewResult) AppendOK(dst []byte) []byte {
 		must(OpPreview, "risk", len(risk), math.MaxUint16)
 		b = append(be.AppendUint16(b, uint16(len(risk))), risk...)
 	}
+	b = appendBool(b, m.Compacts)
 	return append(appendOKHeader(dst, OpPreview, len(b)), b...)
 }
 
@@ -197,6 +201,7 @@ func (m *PreviewResult) Decode(result []byte) error {
 	for count := r.countUpTo(maxPreviewRisks); count > 0 && r.err == nil; count-- {
 		m.Risks = append(m.Risks, string(r.bytes("risk", int(r.u16("risk_len")), 0, math.MaxUint16, 2)))
 	}
+	m.Compacts = r.atMost("compacts", 1) == 1
 	r.rest()
 	return r.end()
 }

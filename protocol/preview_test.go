@@ -22,7 +22,7 @@ func TestPreview_RefusesWhatIsNotAChangeWithAnEffect(t *testing.T) {
 
 func TestPreviewResult_SurvivesEncoding(t *testing.T) {
 	want := PreviewResult{
-		Risks:    []string{"skip older messages"},
+		Risks: []string{"skip older messages"}, Compacts: true,
 		Messages: 1, Delayed: 2, HeldBack: 3, Approximate: true, Refusal: "no", Groups: []GroupEffect{{"g", 4, 5, 6, 7}},
 		Positions: []ResetPosition{{8, 9, 10, 11, 12, true}}, Starts: []PurgeBound{{13, 14}}, RangeCounts: []uint64{15},
 	}

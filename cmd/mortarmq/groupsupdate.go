@@ -55,7 +55,7 @@ Columns: result (updated or dry_run).`,
 				if err != nil {
 					return groupChangeError(ctx, inv, topic, args[0], err)
 				}
-				return printDryRun(inv, preview.GroupUpdate(args[0], &e))
+				return printDryRun(inv, preview.GroupUpdate(topic, args[0], &e))
 			}
 			warnGroupRisks(ctx, inv, c, topic, args[0], updating(patch))
 			return updated(inv, groupChangeError(ctx, inv, topic, args[0], c.UpdateGroup(ctx, topic, args[0], patch)))

@@ -161,6 +161,9 @@ func (f *changeFlags) confirmSettings(
 	case err != nil: // the change may work all the same, for example while a replica group is down
 		f.inv.Note("cannot preview the change: %v", err)
 	case !r.Loses():
+		if r.Compacts {
+			noteEffect(f.inv, r)
+		}
 		return true, nil
 	default:
 		noteEffect(f.inv, r)

@@ -154,7 +154,7 @@ func (v *preview) startUpdate() error {
 	})
 }
 
-// startGroupUpdate previews a change of a group's settings, for which it counts no messages.
+// startGroupUpdate previews a change of a group's settings.
 func (v *preview) startGroupUpdate() error {
 	groups := v.catalog.groupCatalog
 	g, err := groups.findRunning(v.topic, v.request.groupSpec.name)
@@ -166,7 +166,11 @@ func (v *preview) startGroupUpdate() error {
 		return err
 	}
 	v.risks = g.Settings.Risks(&settings)
-	v.respond(&protocol.PreviewResult{Groups: []protocol.GroupEffect{{Group: g.Name}}}, nil)
+	if slices.ContainsFunc(v.risks, metadata.Risk.SkipsMessages) {
+		v.loops().GroupUpdate(g.ID, &settings, v.counted)
+	} else {
+		v.respond(&protocol.PreviewResult{Groups: []protocol.GroupEffect{{Group: g.Name}}}, nil)
+	}
 	return nil
 }
 
@@ -183,7 +187,7 @@ func (v *preview) respond(result *protocol.PreviewResult, err error) {
 	if !awaited {
 		return
 	}
-	result.HeldBack = v.heldBack
+	result.HeldBack, result.Compacts = v.heldBack, slices.ContainsFunc(v.risks, metadata.Risk.Compacts)
 	for _, risk := range v.risks {
 		result.Risks = append(result.Risks, risk.Effect)
 	}

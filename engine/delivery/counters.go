@@ -52,6 +52,8 @@ type groupCounter struct {
 	keptSpans []ledger.Span
 	// removal is set instead if the cursor stays, and messages are removed.
 	removal *removal
+	// updated is set if the cursor stays, and the group gets these tags and this maximum age. floor is then the end.
+	updated *groupDelivery
 
 	effect protocol.GroupEffect
 }
@@ -62,6 +64,9 @@ func (c *groupCounter) add(seq wal.Sequence, rec *wal.Record) {
 	after := seq > c.floor || c.keeps(seq, rec)
 	if c.removal != nil {
 		after = before && !c.removal.removes(rec)
+	} else if g := c.updated; g != nil {
+		isTooOld := g.isTooOld(dueMs(rec), rd.loop.wallMs, rd.loop.service.cfg.Clock)
+		after = before && !isTooOld && g.matchesTag(rd.part, seq, rec)
 	}
 	switch {
 	case before == after || !rd.wants(seq, rec):
@@ -99,10 +104,13 @@ func (c *groupCounter) estimate(first, last wal.Sequence) {
 
 // wants reports whether the reader would send a stored message, and not skip it; see partitionTurn.examineRecord.
 func (rd *groupReader) wants(seq wal.Sequence, rec *wal.Record) bool {
-	if filter := rd.group.filter; filter != nil && filter.countInRecord(rd.part, rec, seq, true, 1) == 0 {
-		return false
-	}
-	return rd.cancelStateOf(ledgerSeq(seq)) != jobs.Cancelled && !rd.skipsRecord(rec)
+	return rd.group.matchesTag(rd.part, seq, rec) && rd.cancelStateOf(ledgerSeq(seq)) != jobs.Cancelled &&
+		!rd.skipsRecord(rec)
+}
+
+// matchesTag reports whether a message passes the group's tag filter, if it has one.
+func (g *groupDelivery) matchesTag(p *partition, seq wal.Sequence, rec *wal.Record) bool {
+	return g.filter == nil || g.filter.countInRecord(p, rec, seq, true, 1) > 0
 }
 
 // rangeCounter counts the messages in a range that a reader without a group gets.

@@ -40,12 +40,22 @@ func (v Previews) Reset(group uint16, to protocol.Reset, done PreviewDone) {
 }
 
 // GroupDeletion counts the unfinished messages of a group.
-func (v Previews) GroupDeletion(group uint16, done PreviewDone) {
+func (v Previews) GroupDeletion(group uint16, done PreviewDone) { v.countUnfinished(group, nil, done) }
+
+// GroupUpdate counts the unfinished messages that a group's new tags and maximum age make it skip.
+func (v Previews) GroupUpdate(group uint16, next *metadata.GroupSettings, done PreviewDone) {
+	v.countUnfinished(group, &groupDelivery{
+		filter: newTagFilter(next.Tags, len(v.service.loops)), maxAgeMs: uint64(next.MaxAge.Milliseconds()),
+	}, done)
+}
+
+// countUnfinished counts a group's unfinished messages, without those that it still gets as updated, which may be nil.
+func (v Previews) countUnfinished(group uint16, updated *groupDelivery, done PreviewDone) {
 	c := comparison{subject: v.service.groups[group]}
 	if c.subject != nil {
 		for _, set := range c.subject.readerSets {
 			for _, rd := range set.readers {
-				c.addMove(&groupCounter{rd: rd, floor: rd.part.StableEnd()})
+				c.addMove(&groupCounter{rd: rd, floor: rd.part.StableEnd(), updated: updated})
 			}
 		}
 	}
@@ -165,7 +175,7 @@ func (v Previews) Ranges(t *metadata.Topic, ranges []protocol.SequenceRange, don
 // comparison is a preview that is being counted.
 type comparison struct {
 	result protocol.PreviewResult
-	// subject is the group that is reset or deleted. The result has it even if it is not affected.
+	// subject is the group that is reset, updated or deleted. The result has it even if it is not affected.
 	subject *groupDelivery
 
 	counts      []*partitionCount

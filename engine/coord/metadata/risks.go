@@ -15,6 +15,12 @@ type Risk struct {
 	Effect string
 }
 
+// SkipsMessages reports whether the risk is that a group skips some of its messages.
+func (r Risk) SkipsMessages() bool { return r.Key == "tags" || r.Key == "max_age_ms" }
+
+// Compacts reports whether the risk is that compaction begins, or removes messages sooner.
+func (r Risk) Compacts() bool { return strings.HasPrefix(r.Key, "compact") }
+
 // lowered reports whether a limit, for which 0 means none, becomes stricter.
 func lowered[T ~int64 | ~uint64](from, to T) bool { return to != 0 && (from == 0 || to < from) }
 

@@ -38,9 +38,15 @@ func RemovalForGroups(
 ) (*Report, error) {
 	r := newReport(topic, e)
 	r.sayRisks(fmt.Sprintf("Topic %q", topic), e.Risks)
-	r.say("%s permanently removes %s%s.", cause, count(e.Messages, "message"), includingDelayed(e.Delayed))
-	if cause == Retention && r.Risky {
-		r.say("That count leaves out what expires later, and what compaction removes.")
+	if e.Compacts {
+		r.say("This preview does not count what compaction removes, which can be most of the topic. " +
+			"Readers and Kafka groups that have not read those messages never get them.")
+	}
+	if e.Messages > 0 || !e.Compacts { // beside compaction, a count of 0 would read as no loss
+		r.say("%s permanently removes %s%s.", cause, count(e.Messages, "message"), includingDelayed(e.Delayed))
+		if cause == Retention && r.Risky {
+			r.say("More can be lost later: that count covers only this check.")
+		}
 	}
 	if e.HeldBack > 0 {
 		r.say("%s", HeldBack(e.HeldBack))

@@ -18,10 +18,11 @@ type Report struct {
 	Summary     []string `json:"summary" doc:"The effect in sentences, for people. The wording can change"`
 	Refusal     string   `json:"refusal,omitempty" doc:"Why the change would be refused while the group has members"`
 	Risky       bool     `json:"risky,omitempty" doc:"New settings can remove, skip, reorder or lose messages"`
+	Compacts    bool     `json:"compacts,omitempty" doc:"New settings make compaction remove messages, which no count includes"`
 	Messages    uint64   `json:"messages" doc:"Stored messages that are removed; after a change of settings, by the next retention check"`
 	Delayed     uint64   `json:"delayed" doc:"Those of them that are neither due nor cancelled"`
 	Approximate bool     `json:"approximate,omitempty" doc:"Some messages could not be read within 2 s, and were counted by their sequences"`
-	Groups      []Group  `json:"groups" doc:"The consumer groups that are affected; empty for a change of a group's settings, which counts no messages"`
+	Groups      []Group  `json:"groups" doc:"The consumer groups that are affected"`
 }
 
 // Group is the effect on one consumer group.
@@ -49,6 +50,7 @@ func (r *Report) Replays() bool {
 func newReport(topic string, e *client.Effect) *Report {
 	r := &Report{
 		Refusal: e.Refusal, Messages: e.Messages, Delayed: e.Delayed, Approximate: e.Approximate, Groups: []Group{},
+		Compacts: e.Compacts,
 	}
 	for _, g := range e.Groups {
 		r.Groups = append(r.Groups, Group{
@@ -102,15 +104,25 @@ func (r *Report) sayGroupDeletion(g *Group) {
 	}
 }
 
-// GroupUpdate describes the result of client.Client.PreviewUpdateGroup. It lists no groups, since their counts are
-// unknown.
-func GroupUpdate(group string, e *client.Effect) *Report {
-	r := &Report{Groups: []Group{}}
+// GroupUpdate describes the result of client.Client.PreviewUpdateGroup.
+func GroupUpdate(topic, group string, e *client.Effect) *Report {
+	r := newReport(topic, e)
 	r.sayRisks(fmt.Sprintf("Group %q", group), e.Risks)
 	if !r.Risky {
 		r.say("The change makes group %q neither skip nor reorder a message.", group)
 	}
-	return r
+	// A count of 0 is left out, because the settings also apply to later messages.
+	for _, g := range r.Groups { // there is one
+		if g.Skipped > 0 {
+			bound := ""
+			if r.Approximate { // those that were not read count as skipped
+				bound = "up to "
+			}
+			r.say("Of the messages that it has now, it will skip %s%s%s.",
+				bound, count(g.Skipped, "unfinished message"), includingDelayed(g.Delayed))
+		}
+	}
+	return r.finish()
 }
 
 func (r *Report) sayRisks(title string, risks []string) {

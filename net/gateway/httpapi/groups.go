@@ -132,7 +132,7 @@ func (a *API) updateGroup(ctx context.Context, c *client.Client, in *updateGroup
 	}
 	if in.DryRun {
 		e, err := c.PreviewUpdateGroup(ctx, in.Topic, in.Group, s.declared)
-		return dryRunResult(preview.GroupUpdate(in.Group, &e), err)
+		return dryRunResult(preview.GroupUpdate(in.Topic, in.Group, &e), err)
 	}
 	return Outcome{Result: "updated"}, c.UpdateGroup(ctx, in.Topic, in.Group, s.declared)
 }

@@ -46,6 +46,26 @@ func TestPreview_CountsTheJobsThatAreFinishedAfterADelayedOne(t *testing.T) {
 	})
 }
 
+func TestPreview_CountsTheJobsBeyondANewMaximumAge(t *testing.T) {
+	dir := t.TempDir()
+	withBroker(t, dir, 0, func(b *broker) {
+		startQueue(t, b, 0, 0, 0, 0, 0, longDelay)
+		finishJobs(t, b, 2)
+	})
+	withBroker(t, dir, 2*time.Hour, func(b *broker) {
+		startQueue(t, b, 0)
+		patch := []byte(`{"max_age_ms":3600000}`)
+		e, err := b.client.PreviewUpdateGroup(testContext(t), "t", "w", patch)
+		check(t, err)
+		if want := []client.GroupEffect{{Group: "w", Skipped: 3}}; !slices.Equal(e.Groups, want) {
+			t.Errorf("got %+v, want %+v", e.Groups, want)
+		}
+		check(t, b.client.UpdateGroup(testContext(t), "t", "w", patch))
+		finishJobs(t, b, 1)
+		await.Equal(t, "the number of skipped jobs", 3, func() uint64 { return b.groupStats(t, "t", "w").Skipped })
+	})
+}
+
 // The topic has more messages than a step examines, and more delayed ones than a cursor tracks individually.
 func TestPreview_ContinuesInsideBatchesAndSeesSpans(t *testing.T) {
 	const batches, size = 20, 1000

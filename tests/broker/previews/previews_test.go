@@ -39,6 +39,7 @@ var changes = map[string]change{
 	"purge-before": purgeBefore,
 	"delete-topic": deleteTopic,
 	"delete-group": deleteGroup,
+	"tags":         narrowTags,
 	"age":          retain(`{"retention_ms":3600000}`),
 	"older-age":    retain(`{"retention_ms":10800000}`),
 	"age-unread":   retain(`{"retention_ms":10800000,"retention_unread":"delete"}`),
@@ -347,6 +348,26 @@ func deleteGroup(x *trial, t *testing.T, b *broker) (client.Effect, func() error
 		_, err := b.client.DeleteGroup(testContext(t), x.topic, group)
 		return err
 	}, err
+}
+
+// narrowTags gives a tag to every kind of group that has none.
+func narrowTags(x *trial, t *testing.T, b *broker) (all client.Effect, _ func() error, _ error) {
+	patch := []byte(`{"tags":["blue"]}`)
+	var groups []string
+	for kind := range groupKinds {
+		if groupKinds[kind].opts.Tags == nil {
+			e, err := b.client.PreviewUpdateGroup(testContext(t), x.topic, x.group(kind), patch)
+			check(t, err)
+			all.Groups, all.Approximate = append(all.Groups, e.Groups...), all.Approximate || e.Approximate
+			groups = append(groups, x.group(kind))
+		}
+	}
+	return all, func() (err error) {
+		for _, group := range groups {
+			err = cmp.Or(err, b.client.UpdateGroup(testContext(t), x.topic, group, patch))
+		}
+		return err
+	}, nil
 }
 
 func retain(limits string) change {

@@ -35,3 +35,23 @@ func TestDryRun_SaysWhatAChangeWouldDoAndFailsIfThatWould(t *testing.T) {
 		succeed(t, d, "%s --dry-run --force", command)
 	}
 }
+
+func TestDryRun_OfNewSettingsNeverSuggestsThatNothingIsLost(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	succeed(t, d, "topics create t --partitions 1")
+	succeed(t, d, "groups create w --topic t")
+	run(t, d, 0, numberedLines(7), "pub", "t", "--key", "k", "--tag", "red")
+	run(t, d, 0, numberedLines(3), "pub", "t", "--key", "k", "--tag", "blue")
+	for command, effect := range map[string]string{
+		"topics update t --compact":                 "does not count what compaction removes",
+		"groups update w --topic t --tags blue":     "it will skip 7 unfinished messages",
+		"groups update w --topic t --tags red,blue": "will skip messages with other tags",
+		"groups update w --topic t --max-age 1d":    "will skip older messages",
+	} {
+		_, said := runBoth(t, d, 0, "", strings.Fields(command+" --dry-run")...)
+		if !strings.Contains(said, effect) || strings.Contains(said, " 0 ") {
+			t.Errorf("%s: %s", command, said)
+		}
+	}
+}

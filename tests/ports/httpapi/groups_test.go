@@ -37,7 +37,7 @@ type groupSite struct {
 	leader, follower int
 	// onlyFollower keeps the leader's addresses from the commands.
 	onlyFollower bool
-	api              caller
+	api          caller
 }
 
 func startGroupSite(t *testing.T) groupSite {

@@ -29,8 +29,11 @@ func TestDryRun_ReportsTheEffectAndChangesNothing(t *testing.T) {
 	api.ok("PATCH topics/t?dry_run", `{"settings":{"durability":"memory"}}`, "effect.risky=true")
 	api.ok("PATCH topics/t?dry_run", `{"settings":{"index":true}}`, "effect.risky=")
 	api.ok("PATCH topics/$dlq.g?dry_run", `{"settings":{"retention_ms":3153600000000}}`, "effect.risky=") // forever
+	api.ok("PUT topics/prices", `{"partitions":1}`)
+	api.ok("PATCH topics/prices?dry_run", `{"settings":{"compact":true}}`, "effect.risky=true", "effect.compacts=true")
 	api.ok("PATCH topics/t/groups/g?dry_run", `{"settings":{"tags":["a"]}}`, "result=dry_run", "effect.risky=true",
-		"effect.groups.#=0", `effect.summary.0=Group "g" will skip messages with other tags.`)
+		"effect.groups.0.skipped=1", "effect.groups.0.delayed=1",
+		`effect.summary.0=Group "g" will skip messages with other tags.`)
 	api.ok("PATCH topics/t/groups/g?dry_run", `{"settings":{"lease_ms":60000}}`, "result=dry_run", "effect.risky=")
 	api.refused("PATCH topics/t/groups/g?dry_run", `{"settings":{"lease_ms":1}}`, http.StatusUnprocessableEntity, "lease_ms")
 	api.refused("PATCH topics/t/groups/none?dry_run", `{"settings":{}}`, http.StatusNotFound, "none")
