@@ -179,3 +179,26 @@ func TestInteropHome_LibrdkafkaContinuesAfterASecondaryIsRestored(t *testing.T) 
 		return nil
 	})
 }
+
+func TestInteropHome_APreviewThroughASecondaryNamesTheKafkaGroups(t *testing.T) {
+	t.Parallel()
+	c := startUnjoined(t, 1)
+	c.ctl("groups set-home g0")
+	c.ctl("groups join-kafka g1")
+	c.ctl("topics create orders --partitions 2")
+	throughSecondary := func(line string) string {
+		args := append(strings.Fields(line), "--server", c.second.Addrs(), "--timeout", await.Limit.String())
+		return harness.Run(t, site.Program(t, "mortarmq"), args...)
+	}
+	offsets := kadm.Offsets{}
+	for partition := range int32(2) {
+		throughSecondary(fmt.Sprint("pub orders a b c --partition ", partition))
+		offsets.AddOffset("orders", partition, 1, -1)
+	}
+	admin := c.admin()
+	c.await("the offsets are committed", func() error { return admin.CommitAllOffsets(c.ctx, "late", offsets) })
+	const loss = `Kafka group \"late\" loses 4 unfinished messages`
+	if out := throughSecondary("topics purge orders --dry-run --json"); !strings.Contains(out, loss) {
+		t.Errorf("the preview is %s", out)
+	}
+}

@@ -320,10 +320,6 @@ func (c *oneCluster) checkLag(l *ledger) {
 		}
 		return nil
 	})
-	const loss = `Kafka group \"stopped\" loses 3 unfinished messages`
-	if out := c.cli(c.second, "topics", "purge", "orders", "--dry-run", "--json"); !strings.Contains(out, loss) {
-		c.t.Errorf("through a secondary, the preview of a purge is %s", out)
-	}
 	c.cli(c.home, "groups", "reset", "stopped", "--topic", "orders", "--to", "latest", "--kafka")
 	committed, err := admin.FetchOffsets(c.ctx, "stopped")
 	if o, _ := committed.Lookup("orders", inThird[0].partition); err != nil || o.At != l.acknowledgedIn(inThird[0]) {
