@@ -58,7 +58,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	t.Run("tour", func(t *testing.T) {
 		t.Parallel()
 		replace(t, tour, kcatProducer, "mortarmq pub invites")
-		replace(t, tour, `"$(go env GOROOT)/src" "$(go env GOROOT)/test"`, `"$(go env GOROOT)/src/net"`)
+		replace(t, tour, `"$(go env GOROOT)/src/"`, `"$(go env GOROOT)/src/net"`)
 		s := withBroker(t)
 		s.run(t, tour)
 		if info, err := os.Stat(filepath.Join(s.dir, "copy.txt")); err != nil || info.Size() < 1<<20 {
