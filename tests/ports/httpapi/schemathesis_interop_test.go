@@ -35,7 +35,7 @@ func TestSoakSchemathesis(t *testing.T) {
 	}
 	t.Logf("-schemathesis.seed %d -schemathesis.examples %d", seed, *schemathesisExamples)
 
-	const token = "tester"
+	token := asRoot.Token
 	d := startWithKafka(t, map[string]any{"auth_file": authFile(t, map[string]grants{token: allGrants})})
 	api := "http://" + d.AdminAddr + "/api/v1"
 	run := exec.CommandContext(t.Context(), strings.TrimSpace(string(program)),
