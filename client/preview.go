@@ -93,9 +93,20 @@ func (c *Client) PreviewSetTopic(ctx context.Context, topic string, settings []b
 // PreviewUpdateGroup checks a patch as UpdateGroup does, and returns its Risks. It counts the unfinished messages that
 // new tags or a new maximum age make the group skip, but not those that arrive or grow too old later.
 func (c *Client) PreviewUpdateGroup(ctx context.Context, topic, group string, patch []byte) (Effect, error) {
+	return c.previewOfGroup(ctx, topic, group, mergeSettingsFlags, patch)
+}
+
+// PreviewSetGroup is PreviewUpdateGroup for SetGroup.
+func (c *Client) PreviewSetGroup(ctx context.Context, topic, group string, settings []byte) (Effect, error) {
+	return c.previewOfGroup(ctx, topic, group, protocol.DeclareFlagSettings|protocol.DeclareFlagUpdate, settings)
+}
+
+func (c *Client) previewOfGroup(
+	ctx context.Context, topic, group string, flags uint16, settings []byte,
+) (Effect, error) {
 	return c.preview(ctx, protocol.Declare{
-		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | mergeSettingsFlags, Settings: patch,
-	}, cmp.Or(validateGroup(topic, group), checkSettingsLen(patch)))
+		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | flags, Settings: settings,
+	}, cmp.Or(validateGroup(topic, group), checkSettingsLen(settings)))
 }
 
 func (c *Client) previewOfTopic(ctx context.Context, topic string, flags uint16, settings []byte) (Effect, error) {

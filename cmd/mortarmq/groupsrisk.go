@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 )
 
@@ -65,9 +64,12 @@ func risksOfChange(
 
 func (r groupRisks) backlogText() string { return cli.Count(int(r.backlog), "unfinished message") }
 
-// warnGroupRisks precedes a change. If what it needs cannot be read, the change goes ahead without a warning.
-func warnGroupRisks(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic, group string,
-	change groupChange) {
+// warnGroupRisks precedes a change whose preview was not shown. If what it needs cannot be read, the change goes ahead
+// without a warning.
+func (f *changeFlags) warnGroupRisks(ctx context.Context, c *client.Client, topic, group string, change groupChange) {
+	if f.asks() {
+		return
+	}
 	before, err := readGroupSettings(ctx, c, topic, group)
 	if err != nil {
 		return
@@ -80,9 +82,9 @@ func warnGroupRisks(ctx context.Context, inv *invocation.Invocation, c *client.C
 	for _, risk := range risks.list {
 		switch {
 		case risks.backlog > 0:
-			inv.Note("warning: group %q has %s, and will %s", group, risks.backlogText(), risk.Effect)
+			f.inv.Note("warning: group %q has %s, and will %s", group, risks.backlogText(), risk.Effect)
 		case risk.Key == string(clientadmin.GroupOrdered): // groups set ends the order without being told to
-			inv.Note("warning: group %q will %s", group, risk.Effect)
+			f.inv.Note("warning: group %q will %s", group, risk.Effect)
 		}
 	}
 }

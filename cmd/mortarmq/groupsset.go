@@ -303,8 +303,9 @@ values when omitted, as does --ordered in a shared group. A paused group stays p
 group needs --broadcast every time.
 
 Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
+On a terminal, the command asks before it makes the group skip its backlog, unless --yes is given.
 
-Columns: result (set).`,
+Columns: result (set or dry_run).`,
 		Example: `  mortarmq groups set billing --topic orders --ordered --max-attempts 10
   mortarmq groups set billing --topic orders    # restore the defaults`,
 		Args:              cli.Names(1),
@@ -313,6 +314,7 @@ Columns: result (set).`,
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	settings.add(inv, c.Flags())
 	settings.complete(inv, c)
+	change := addChangeFlags(inv, c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return missingTopic()
@@ -325,11 +327,21 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
+		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
+			func(ctx context.Context, c *client.Client) (client.Effect, error) {
+				if err := settings.limits.checkImplied(ctx, c, topic, args[0]); err != nil {
+					return client.Effect{}, err
+				}
+				return c.PreviewSetGroup(ctx, topic, args[0], wish)
+			})
+		if !proceed {
+			return err
+		}
 		return replaceSettings(ctx, inv, c.Flags(), groupSettings, topic, args[0],
 			func(ctx context.Context, c *client.Client) error {
 				err := settings.limits.checkImplied(ctx, c, topic, args[0])
 				if err == nil {
-					warnGroupRisks(ctx, inv, c, topic, args[0], replacing(wish))
+					change.warnGroupRisks(ctx, c, topic, args[0], replacing(wish))
 					err = c.SetGroup(ctx, topic, args[0], wish)
 				}
 				return groupChangeError(ctx, inv, topic, args[0], err)

@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
-	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
 )
 
 func groupsUpdate(inv *invocation.Invocation) *cobra.Command {
@@ -24,6 +23,7 @@ apply from the next attempt; a new strategy causes a rebalance.
 On an upgraded broker, --handover, --idle-expiry, --max-age, --max-in-flight, --max-members, --max-rate
 and --tags require 'cluster finalize'.
 New --tags do not bring back messages that were skipped; 'groups reset' does.
+On a terminal, the command asks before it makes the group skip its backlog, unless --yes is given.
 
 Columns: result (updated or dry_run).`,
 		Example: `  mortarmq groups update billing --topic orders --lease 60s --handover 5m
@@ -36,7 +36,7 @@ Columns: result (updated or dry_run).`,
 	settings.addChangeable(inv, c.Flags())
 	settings.complete(inv, c)
 	unset := unsetFlag(c, groupSettings)
-	dryRun := c.Flags().Bool("dry-run", false, "show the effect without changing anything")
+	change := addChangeFlags(inv, c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return missingTopic()
@@ -49,15 +49,15 @@ Columns: result (updated or dry_run).`,
 		if err != nil {
 			return err
 		}
+		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
+			func(ctx context.Context, c *client.Client) (client.Effect, error) {
+				return c.PreviewUpdateGroup(ctx, topic, args[0], patch)
+			})
+		if !proceed {
+			return err
+		}
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
-			if *dryRun {
-				e, err := c.PreviewUpdateGroup(ctx, topic, args[0], patch)
-				if err != nil {
-					return groupChangeError(ctx, inv, topic, args[0], err)
-				}
-				return printDryRun(inv, preview.GroupUpdate(topic, args[0], &e))
-			}
-			warnGroupRisks(ctx, inv, c, topic, args[0], updating(patch))
+			change.warnGroupRisks(ctx, c, topic, args[0], updating(patch))
 			return updated(inv, groupChangeError(ctx, inv, topic, args[0], c.UpdateGroup(ctx, topic, args[0], patch)))
 		})
 	})

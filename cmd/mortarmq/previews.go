@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // changeFlags are --dry-run and --yes, for a command that can remove, skip or repeat messages.
@@ -132,42 +133,67 @@ func (f *changeFlags) confirmDeletion(ctx context.Context, effect previewer, que
 	return err == nil, err
 }
 
-// confirmSettings makes the dry run of a change of a topic's settings, or has it confirmed if it removes messages at
-// once. It reports whether to go on and make the change.
+// confirmSettings makes the dry run of a change of settings, or has it confirmed if it removes or skips messages that
+// are stored now. It reports whether to go on and make the change. explain words the broker's errors.
 func (f *changeFlags) confirmSettings(
+	ctx context.Context, effect previewer, explain func(error) error, question string,
+) (bool, error) {
+	if !f.dryRun && !f.asks() {
+		return true, nil
+	}
+	r, err := effect(ctx)
+	switch {
+	case err != nil && (f.dryRun || refusesChange(err)):
+		return false, explain(err)
+	case f.dryRun:
+		return false, printDryRun(f.inv, r)
+	case err != nil: // the change may work all the same, for example while a replica group is down
+		f.inv.Note("cannot preview the change: %v", err)
+	case r.Loses() || r.Compacts:
+		noteEffect(f.inv, r)
+	default:
+		if r.Risky {
+			noteEffect(f.inv, r)
+		}
+		return true, nil
+	}
+	err = f.confirm(ctx, "%s", question)
+	return err == nil, err
+}
+
+// refusesChange reports whether a preview has failed for a reason that would also stop the change.
+func refusesChange(err error) bool {
+	return exit.Code(err) == exit.Refused || errors.Is(err, client.ErrAccessDenied) ||
+		errors.Is(err, client.ErrUnknownTopic) || errors.Is(err, client.ErrInvalidTopic) ||
+		errors.Is(err, client.ErrUnknownGroup) || errors.Is(err, protocol.CodeGroupExistsMismatch)
+}
+
+// confirmTopicSettings is confirmSettings for a topic.
+func (f *changeFlags) confirmTopicSettings(
 	ctx context.Context, topic string, settings []byte, edits kafkaConfigEdits,
 	effectOf func(*client.Client, context.Context, string, []byte) (client.Effect, error),
 ) (bool, error) {
 	warnRetention(ctx, f.inv, topic, settings)
-	if !f.dryRun && !f.asks() {
-		return true, nil
-	}
-	r, err := previewRemoval(f.inv, preview.Retention, topic,
+	effect := previewRemoval(f.inv, preview.Retention, topic,
 		func(ctx context.Context, c *client.Client) (client.Effect, error) {
 			settings, err := edits.keepOthers(ctx, c, topic, settings)
 			if err != nil {
 				return client.Effect{}, err
 			}
 			return effectOf(c, ctx, topic, settings)
-		})(ctx)
-	switch {
-	case f.dryRun && err != nil:
-		return false, f.inv.TopicError(topic, err)
-	case f.dryRun:
-		return false, printDryRun(f.inv, r)
-	case errors.Is(err, client.ErrUnknownTopic), errors.Is(err, client.ErrInvalidTopic),
-		errors.Is(err, client.ErrAccessDenied):
-		return false, f.inv.TopicError(topic, err)
-	case err != nil: // the change may work all the same, for example while a replica group is down
-		f.inv.Note("cannot preview the change: %v", err)
-	case !r.Loses():
-		if r.Compacts {
-			noteEffect(f.inv, r)
-		}
-		return true, nil
-	default:
-		noteEffect(f.inv, r)
-	}
-	err = f.confirm(ctx, "Change the settings of topic %q?", topic)
-	return err == nil, err
+		})
+	explain := func(err error) error { return f.inv.TopicError(topic, err) }
+	return f.confirmSettings(ctx, effect, explain, fmt.Sprintf("Change the settings of topic %q?", topic))
+}
+
+// confirmGroupSettings is confirmSettings for a group.
+func (f *changeFlags) confirmGroupSettings(
+	ctx context.Context, topic, group string, effectOf func(context.Context, *client.Client) (client.Effect, error),
+) (bool, error) {
+	effect := previewWith(f.inv, func(ctx context.Context, c *client.Client) (*preview.Report, error) {
+		e, err := effectOf(ctx, c)
+		return preview.GroupUpdate(topic, group, &e), err
+	})
+	explain := func(err error) error { return groupChangeError(ctx, f.inv, topic, group, err) }
+	return f.confirmSettings(ctx, effect, explain, fmt.Sprintf("Change the settings of group %q?", group))
 }

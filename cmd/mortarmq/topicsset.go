@@ -139,7 +139,7 @@ and each such change is reported on standard error. To keep them, use 'topics up
 --index, --max-key-bytes, compaction and Kafka configs change only if you give them.
 
 A shorter retention permanently removes messages within a minute or two. --dry-run says how many.
-If there are any and standard input is a terminal, the command asks first unless --yes is given.
+On a terminal, the command asks before it removes any or starts compaction, unless --yes is given.
 
 Columns: result (set or dry_run).`,
 		Example: `  mortarmq topics set orders --retention 7d --durability local
@@ -157,7 +157,7 @@ Columns: result (set or dry_run).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		proceed, err := change.confirmSettings(ctx, args[0], wish, settings.kafka, (*client.Client).PreviewSetTopic)
+		proceed, err := change.confirmTopicSettings(ctx, args[0], wish, settings.kafka, (*client.Client).PreviewSetTopic)
 		if !proceed {
 			return err
 		}

@@ -25,7 +25,7 @@ func topicsUpdate(inv *invocation.Invocation) *cobra.Command {
 without a retention of its own uses the broker's dlq_retention_ms, which is unlimited by default.
 
 A shorter retention permanently removes messages within a minute or two. --dry-run says how many.
-If there are any and standard input is a terminal, the command asks first unless --yes is given.
+On a terminal, the command asks before it removes any or starts compaction, unless --yes is given.
 
 --partitions raises the partition count, which cannot be undone. Keys are then hashed over the new count,
 so a key's later messages may overtake its earlier ones. The command asks for confirmation, or needs --yes.
@@ -58,7 +58,7 @@ Columns: result (updated or dry_run).`,
 		if err != nil {
 			return err
 		}
-		proceed, err := change.confirmSettings(ctx, args[0], patch, settings.kafka, (*client.Client).PreviewUpdateTopic)
+		proceed, err := change.confirmTopicSettings(ctx, args[0], patch, settings.kafka, (*client.Client).PreviewUpdateTopic)
 		if !proceed {
 			return err
 		}
