@@ -55,8 +55,7 @@ func (u *User) groupsAdvice(group string) string {
 	return ""
 }
 
-// NarrowedUsers returns a line for each user who is limited to its own groups because its entry has no "groups". The
-// line says how to lift the limit.
+// NarrowedUsers returns a line for each limit that a user's entry does not show. The line says how to lift the limit.
 func (r *Rules) NarrowedUsers() (lines []string) {
 	for _, u := range r.Users {
 		var kinds []string
@@ -71,8 +70,17 @@ func (r *Rules) NarrowedUsers() (lines []string) {
 				`list those that it uses, or allow all with %s`,
 				u.Name, strings.Join(kinds, ", "), u.Groups[0], allGroupsLine))
 		}
+		if u.consumesOnlyDeadLetters() {
+			lines = append(lines, fmt.Sprintf(`user %q may consume no source topic, so it sees no dead letters: `+
+				`add the topics that they come from to its "consume"`, u.Name))
+		}
 	}
 	return lines
+}
+
+func (u *User) consumesOnlyDeadLetters() bool {
+	isOther := func(pattern string) bool { return !strings.HasPrefix(pattern, protocol.DLQPrefix) }
+	return len(u.Consume) > 0 && !slices.ContainsFunc(u.Consume, isOther)
 }
 
 // DefaultGroupsDigest is equal on nodes that limit the same users to their own groups. It completes RulesDigest.

@@ -60,10 +60,12 @@ func TestGroups_TheRefusalHasTheLineToAdd(t *testing.T) {
 	}
 }
 
-func TestNarrowedUsers_NamesThoseWhoUseGroups(t *testing.T) {
+func TestNarrowedUsers_NamesThoseWhoLoseGroupsOrDeadLetters(t *testing.T) {
 	rules, err := Parse([]byte(file(
 		entry("worker", `"consume": ["orders"]`), entry("shop", `"publish": ["*"]`), entry("root", `"admin": ["*"]`),
-		entry("listed", `"consume": ["orders"], "groups": []`), entry("prometheus", `"monitor": true`))))
+		entry("listed", `"consume": ["orders"], "groups": []`), entry("prometheus", `"monitor": true`),
+		entry("auditor", `"consume": ["$dlq.*"], "groups": []`),
+		entry("support", `"consume": ["$dlq.billing", "orders"], "groups": []`))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,6 +73,8 @@ func TestNarrowedUsers_NamesThoseWhoUseGroups(t *testing.T) {
 	want := []string{
 		`user "worker" has no "groups", so its consumer groups must match "worker*"` + advice,
 		`user "shop" has no "groups", so its producer groups and transactional ids must match "shop*"` + advice,
+		`user "auditor" may consume no source topic, so it sees no dead letters: ` +
+			`add the topics that they come from to its "consume"`,
 	}
 	if got := rules.NarrowedUsers(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
