@@ -67,7 +67,8 @@ storage:
   className: ""
 
 backup:
-  enabled: false
+  # Set it to true for backups. False turns them off and keeps the other values.
+  enabled:
   schedule: "0 * * * *"
   # Instead of the schedule, run a writer that keeps the backup seconds behind the brokers.
   follow: false
@@ -81,7 +82,8 @@ backup:
   existingSecret: ""
   # A service account with a web identity that may use the bucket.
   serviceAccountName: ""
-  # For all pods that use the backup. They hold files that those variables name, such as the CA in AWS_CA_BUNDLE.
+  # For all pods that use the backup, whose own volumes are "backup" and "client". They
+  # hold files that those variables name, such as the CA in AWS_CA_BUNDLE.
   extraVolumes: []
   extraVolumeMounts: []
   # The rest describes the volume.

@@ -56,7 +56,9 @@ metadata:
   labels:
     {{- include "mortarmq.labels" $ | nindent 4 }}
 spec:
+  {{- if $final }}
   # February has no such day.
+  {{- end }}
   schedule: {{ $final | ternary "0 0 31 2 *" $backup.schedule | quote }}
   suspend: {{ $final }}
   concurrencyPolicy: Forbid

@@ -17,6 +17,9 @@
 {{- if and $v.restore.from (not $v.backup.enabled) }}
   {{- fail "restore.from needs backup.enabled, which provides the volume or the bucket" }}
 {{- end }}
+{{- if and (kindIs "invalid" $v.backup.enabled) (or $v.backup.follow $v.backup.url $v.backup.existingClaim) }}
+  {{- fail "backup.follow, backup.url and backup.existingClaim make no backup by themselves: set backup.enabled to true, or to false for none" }}
+{{- end }}
 {{- if and $v.backup.url $v.backup.existingClaim }}
   {{- fail "backup.url and backup.existingClaim exclude each other" }}
 {{- end }}

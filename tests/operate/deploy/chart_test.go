@@ -151,6 +151,7 @@ func TestInteropChart_LintsAndRendersValidConfigurations(t *testing.T) {
 			clusterDomain: null, topologySpreadConstraints: null, backup: {enabled: true, keep: null}}`,
 		"standalone": "{standalone: true, externalKafka: {hosts: [mq.example]}}",
 		"writer":     "{backup: {enabled: true, follow: true, url: 's3://mq/site', existingSecret: s3}}",
+		"no backups": "{backup: {enabled: false, follow: true, url: 's3://mq/site'}}",
 		"plain":      "{tls: {enabled: false}, listeners: {kafka: false, websocket: false, rocketmq: false}}",
 		"options": `{shards: 2, ioUring: {enabled: true}, backup: {enabled: true},
 			externalKafka: {hosts: [a.example, b.example, c.example]},
@@ -198,13 +199,16 @@ func TestInteropChart_WrongValuesNameTheirKey(t *testing.T) {
 		"rbac: {create: false}":               "serviceAccount.name",
 		"affinity: {nodeAfinity: {}}":         "nodeAfinity",
 		"restore: {from: old}":                "backup.enabled",
+		"backup: {follow: true}":              "backup.enabled",
+		"backup: {url: 's3://mq'}":            "backup.enabled",
+		"backup: {existingClaim: a}":          "backup.enabled",
 
 		"{restore: {from: first}, backup: {enabled: true}}":       "backup.directory",
 		"{ioUring: {enabled: true}, config: {io_backend: pread}}": "config.io_backend",
 		"tls: {existingSecret: a, issuer: {name: b}}":             "tls.issuer",
 		"{auth: {existingSecret: a}, users: {shop: {}}}":          "auth.existingSecret",
-		"backup: {url: 's3://mq', existingClaim: a}":              "backup.existingClaim",
 
+		"backup: {enabled: true, url: 's3://mq', existingClaim: a}":                                 "exclude each other",
 		"{restore: {from: old}, backup: {enabled: true, follow: true}}":                             "restore.at",
 		"{restore: {from: old, mode: follow, at: '2030-01-31T12:00:00Z'}, backup: {enabled: true}}": "restore.at",
 	} {
