@@ -31,6 +31,9 @@ type Expiry struct {
 	// expires like any other and is listed in Delayed, and the caller keeps its delayed records elsewhere. For expiry
 	// by age, the limit is at least an eighth of the retention time.
 	CopyAfterMs uint64
+	// AwaitWriteback first waits, for a limited time, until the records that are only in the journal are in segments.
+	// Bytes does not count them before that.
+	AwaitWriteback bool
 	// Done is called on the store's goroutine, possibly at once.
 	Done func(*Expiry)
 
@@ -40,6 +43,8 @@ type Expiry struct {
 	Held []HeldSegment
 	// Delayed are, with CopyAfterMs, the parts of Found that have delayed records, by partition and then oldest first.
 	Delayed []DelayedRange
+	// Incomplete says that the wait of AwaitWriteback has ended before the writeback.
+	Incomplete bool
 }
 
 // DelayedRange is the part of a segment with delayed records that can be trimmed.
@@ -81,10 +86,14 @@ type expiryTask struct {
 
 // Expire finds the records that exceed the limits in req, and then calls req.Done. It removes nothing.
 func (s *Store) Expire(req *Expiry) {
-	req.Found, req.Held, req.Delayed = nil, nil, nil
+	req.Found, req.Held, req.Delayed, req.Incomplete = nil, nil, nil, false
 	e := &expiryTask{s: s, req: req}
 	if int(req.Topic) < len(s.streams.messages) {
 		e.partitions = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
+	}
+	if req.AwaitWriteback {
+		s.expiryWaits.start(e)
+		return
 	}
 	e.step()
 }

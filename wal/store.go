@@ -289,6 +289,7 @@ type Store struct {
 	snaps          snapshots
 	reads          readQueue
 	retentionReads expiryReads
+	expiryWaits    expiryWaits
 	trims          trimmer
 	drops          topicDeleter
 	trash          trash
@@ -471,6 +472,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.sideFiles.failLoads()
 	}
 	s.trash.step()
+	s.expiryWaits.step(s)
 	s.stepReads()
 	s.sideFiles.keys.step()
 	if s.err == nil {
@@ -515,6 +517,7 @@ func (s *Store) nextStepAt() time.Duration {
 	at(s.spaceWaiters.nextStepAt())
 	at(s.sideFiles.keys.nextStepAt())
 	at(s.trash.nextStepAt())
+	at(s.expiryWaits.nextStepAt())
 	at(s.scrub.nextStepAt())
 	if !s.freeSpace.busy && !s.closing.started && (s.freeSpace.bytes < ampleFreeBytes || s.writer.pendingBytes > 0) {
 		at(s.freeSpace.nextLookupAt)

@@ -149,7 +149,7 @@ func (f *changeFlags) confirmSettings(
 		return false, printDryRun(f.inv, r)
 	case err != nil: // the change may work all the same, for example while a replica group is down
 		f.inv.Note("cannot preview the change: %v", err)
-	case r.Loses() || r.Compacts:
+	case r.Loses() || r.Compacts || r.Approximate:
 		noteEffect(f.inv, r)
 	default:
 		if r.Risky {

@@ -33,6 +33,8 @@ type preview struct {
 	refusal  error
 	heldBack uint64
 	risks    []metadata.Risk
+	// incomplete is set if the count may leave out the effect of the newest messages.
+	incomplete bool
 }
 
 func (p *previewer) handle(from pendingRequest, payload []byte) error {
@@ -150,6 +152,7 @@ func (v *preview) startUpdate() error {
 			v.respond(nil, err)
 			return
 		}
+		v.incomplete = slices.ContainsFunc(scans, func(e *wal.Expiry) bool { return e.Incomplete })
 		v.loops().Expiry(&changed, scans, v.counted)
 	})
 }
@@ -188,6 +191,7 @@ func (v *preview) respond(result *protocol.PreviewResult, err error) {
 		return
 	}
 	result.HeldBack, result.Compacts = v.heldBack, slices.ContainsFunc(v.risks, metadata.Risk.Compacts)
+	result.Approximate = result.Approximate || v.incomplete
 	for _, risk := range v.risks {
 		result.Risks = append(result.Risks, risk.Effect)
 	}

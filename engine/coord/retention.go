@@ -163,6 +163,7 @@ func (r *retention) findExpired(t *metadata.Topic, done func([]*wal.Expiry)) err
 	}
 	scans, pending := make([]*wal.Expiry, r.journalCount), r.journalCount
 	request.RollMs = 0
+	request.AwaitWriteback = limits.Bytes > 0 // by the time of the check, the newest messages count too
 	request.Done = func(e *wal.Expiry) {
 		r.postToCoordinator(func() {
 			r.dropExemptPartitions(t, e)

@@ -91,6 +91,33 @@ func TestPreview_ContinuesInsideBatchesAndSeesSpans(t *testing.T) {
 	})
 }
 
+func TestPreview_ASizeLimitCountsMessagesThatWereJustPublished(t *testing.T) {
+	const published, limits = 40, `{"retention_bytes":70000,"retention_unread":"delete"}`
+	withBroker(t, t.TempDir(), 0, func(b *broker) {
+		startQueue(t, b)
+		ctx := testContext(t)
+		p, err := b.client.NewProducer(ctx, "t", client.ProducerOptions{})
+		check(t, err)
+		for range published {
+			_, err := p.Send(ctx, client.Record{Value: make([]byte, 10_000)})
+			check(t, err)
+		}
+		check(t, p.Close(ctx))
+		var e client.Effect
+		await.True(t, "the preview is exact", func() bool {
+			e, err = b.client.PreviewUpdateTopic(ctx, "t", []byte(limits))
+			check(t, err)
+			return !e.Approximate
+		})
+		applyRetention(t, b, "t", limits)
+		// Six messages fill a segment, and the limit keeps two or three segments.
+		if published-e.Messages > 18 {
+			t.Errorf("the preview counts only %d messages", e.Messages)
+		}
+		await.Equal(t, "the number of messages", published-e.Messages, func() uint64 { return b.topicStats(t, "t").Messages })
+	})
+}
+
 func TestRetention_RemovesFinishedJobsFromTheSegmentOfAnUnfinishedOne(t *testing.T) {
 	dir := t.TempDir()
 	withBroker(t, dir, 0, func(b *broker) {
