@@ -229,6 +229,9 @@ func setFlags(c *cobra.Command, object jsonObject) error {
 			if leadingZero.MatchString(text) && key != "tags" {
 				return fmt.Errorf("%s is %q: leave out the leading 0, which can mean an octal number", key, text)
 			}
+			if text == "" {
+				return fmt.Errorf("%s is empty: give a value, or leave it out", key)
+			}
 			if err := f.Set(key, text); err != nil {
 				return cli.FlagError(c, err)
 			}

@@ -189,6 +189,7 @@ func TestApply_CheckNamesTheKeyWithoutABroker(t *testing.T) {
 		`"t": {"retension": "1d"}`:                            `topics.t: unknown key "retension": did you mean "retention"`,
 		`"t": {"retention": "soon"}`:                          "topics.t: --retention is",
 		`"t": {"retention": ["1d", "2d"]}`:                    "retention takes one value",
+		`"t": {"durability": ""}`:                             "durability is empty",
 		`"t": {"partitions": null}`:                           "partitions is null",
 		`"t": {"partitions": 70000}`:                          "--partitions",
 		`"t": {"groups": []}`:                                 "topics.t: groups must be an object",
