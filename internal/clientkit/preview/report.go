@@ -115,7 +115,7 @@ func GroupUpdate(topic, group string, e *client.Effect) *Report {
 	for _, g := range r.Groups { // there is one
 		if g.Skipped > 0 {
 			bound := ""
-			if r.Approximate { // those that were not read count as skipped
+			if r.Approximate || g.Members > 0 { // those that were not read, or are being handled, count as skipped
 				bound = "up to "
 			}
 			r.say("Of the messages that it has now, it will skip %s%s%s.",
