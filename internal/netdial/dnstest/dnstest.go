@@ -25,8 +25,9 @@ func Use(t *testing.T, delay time.Duration) {
 	}
 	go serve(server, delay)
 	former := net.DefaultResolver
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "udp", server.LocalAddr().String())
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		// A lookup can outlast the test, and a Dialer would read net.DefaultResolver while the cleanup restores it.
+		return net.DialUDP("udp", nil, server.LocalAddr().(*net.UDPAddr))
 	}}
 	t.Cleanup(func() {
 		net.DefaultResolver = former
