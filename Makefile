@@ -456,7 +456,7 @@ soak-kubernetes: build $(HELM)
 
 # The tests again, without io_uring and with the race detector. The command is also built for other systems.
 soak-builds: PLAIN = GOFLAGS='$(PLAIN_GOFLAGS)'
-soak-builds: PROCESSES = $$(go list ./tests/... ./cmd/*/tests/... | grep -vE '/tests/(faults|upgrade)(/|$$)')
+soak-builds: PROCESSES = $$(go list ./... | grep /tests/ | grep -vE '/tests/(faults|upgrade)(/|$$)')
 soak-builds: build build-race interop-deps $(NFPM) $(HELM)
 	$(PLAIN) go build ./...
 	$(PLAIN) GOOS=darwin GOARCH=arm64 go build -o $(BIN)/darwin/arm64/ ./cmd/mortarmq
