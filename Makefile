@@ -253,8 +253,8 @@ $(TESTS) sim-mutants: $(TESTREPORT)
 $(TESTS) soak-seeds soak-long soak-vm soak-builds stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Backups go to a real S3 server. `make stress` uses it if it is there.
-operate faults soak-seeds soak-long: $(WEED)
-operate faults soak-seeds soak-long: export MORTARMQ_WEED = $(CURDIR)/$(WEED)
+operate faults soak-seeds soak-long soak-builds: $(WEED)
+operate faults soak-seeds soak-long soak-builds: export MORTARMQ_WEED = $(CURDIR)/$(WEED)
 stress: export MORTARMQ_WEED = $(abspath $(wildcard $(WEED)))
 
 DEFAULT_GOGC := -exec 'env -u GOGC'
