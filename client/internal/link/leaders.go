@@ -206,6 +206,13 @@ func (t *leaderTracker) followerAddrs() []string {
 	return t.directory.candidatesExcept(t.latest, t.nodes.ConfiguredAddrs())
 }
 
+// usableAddrs returns all addresses at which to look for a node.
+func (t *leaderTracker) usableAddrs() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.directory.usableAddrs(t.nodes.ConfiguredAddrs())
+}
+
 // onNodeFailed notes that a connection to a node has broken or timed out.
 func (t *leaderTracker) onNodeFailed(node uint16) {
 	t.mu.Lock()

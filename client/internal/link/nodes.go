@@ -81,11 +81,6 @@ func (n *Nodes) onFenced(id clusterID) {
 func (n *Nodes) KnownAddrs() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.knownAddrsLocked()
-}
-
-// knownAddrsLocked is KnownAddrs for a caller that holds the lock.
-func (n *Nodes) knownAddrsLocked() []string {
 	var list []string
 	if n.leaderAddr != "" {
 		list = append(list, n.leaderAddr)

@@ -62,12 +62,22 @@ func (s *nodeSearch) open(ctx context.Context) (conn *Conn, addr string, err err
 		cancel()
 		switch {
 		case conn != nil:
+			s.rememberIfLeader(conn)
 			return conn, conn.Addr, nil
 		case ctx.Err() != nil:
 			return nil, addr, cmp.Or(err, ctx.Err())
 		case !latest.isOver():
 			return nil, addr, err
 		}
+	}
+}
+
+// rememberIfLeader makes later searches begin with a leader that was found at an advertised address.
+func (s *nodeSearch) rememberIfLeader(conn *Conn) {
+	report := conn.BrokerInfo.Leadership
+	if report != nil && report.Epoch != 0 && report.LeaderID == report.NodeID &&
+		!slices.Contains(s.nodes.ConfiguredAddrs(), conn.Addr) {
+		s.nodes.SetPresumedLeader(conn.Addr)
 	}
 }
 
@@ -86,11 +96,17 @@ func (s *nodeSearch) sleep(ctx context.Context, pause time.Duration) (elected bo
 	}
 }
 
-// nextAddr returns the address of the node to try, or "" at the end of the pass.
+// nextAddr returns the address of the node to try, or "" at the end of the pass. The advertised addresses come last.
+// Without them, a client that was given only a node that is now lost would have nobody to ask.
 func (s *nodeSearch) nextAddr() string {
-	s.nodes.mu.Lock()
-	defer s.nodes.mu.Unlock()
-	for _, addr := range s.nodes.knownAddrsLocked() {
+	if addr := s.firstUntried(s.nodes.KnownAddrs()); addr != "" {
+		return addr
+	}
+	return s.firstUntried(s.link.leaders.usableAddrs())
+}
+
+func (s *nodeSearch) firstUntried(addrs []string) string {
+	for _, addr := range addrs {
 		if !slices.Contains(s.triedAddrs, addr) {
 			return addr
 		}
@@ -151,7 +167,7 @@ func (s *nodeSearch) followHint(from, leader string) {
 			leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
-	if s.nextAddr() == "" {
+	if s.firstUntried(s.nodes.KnownAddrs()) == "" {
 		var unanimous bool
 		if leader, unanimous = s.unconfiguredHints.chooseLeader(
 			s.nodes.ConfiguredAddrs(), s.triedAddrs,

@@ -8,9 +8,9 @@ import (
 // Two searches share what is known of the leader. One is about to try the leader that it was told of when the other is
 // told of an earlier one again. The first must not be left without an address.
 func TestSearch_RestartsWhenOthersLeaveNothingToTry(t *testing.T) {
-	cfg := DefaultConfig()
-	n := &Nodes{addrs: []string{"a:1"}}
-	s := &nodeSearch{nodes: n, cfg: &cfg}
+	ln := New(t.Context(), DefaultConfig(), []string{"a:1"})
+	defer ln.Stop()
+	n, s := &ln.Nodes, ln.newSearch()
 	s.recordFailure("a:1", true, io.EOF)
 	s.recordFailure("b:1", true, io.EOF)
 	n.SetPresumedLeader("c:1")

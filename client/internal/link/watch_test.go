@@ -79,6 +79,31 @@ func TestWatch_ASlowWinnerIsAwaitedOnOneConnection(t *testing.T) {
 	})
 }
 
+func TestSearch_FewAddressesFindAWinnerThatMissedTheFirstAttempt(t *testing.T) {
+	for _, addrs := range [][]string{nodeAddrs[:1], nodeAddrs[:2]} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t)
+			ln := c.connect(addrs, nil)
+			s, _ := startIdleSession(t, ln)
+			time.Sleep(time.Second)
+			watched := uint16(c.watchedNodes()[0])
+			winner := ClusterSize - watched
+			c.silence(0)
+			c.silence(int(winner))
+			c.announce(winner, 2, 0, 1, 2)
+			time.Sleep(2 * recentElectionAge)
+			c.restart(int(winner))
+			s.expectAt(t, winner, time.Minute)
+
+			start := time.Now()
+			startIdleSession(t, ln)
+			if took := time.Since(start); took > moveLimit {
+				t.Errorf("with %v, the next session has searched for %v", addrs, took)
+			}
+		})
+	}
+}
+
 func TestWatch_ACallLeavesASilentLeader(t *testing.T) {
 	for _, idle := range []time.Duration{0, 2 * IdleTimeout} { // with an open connection, and with a dial that hangs
 		t.Run(fmt.Sprint(idle), func(t *testing.T) {
