@@ -56,7 +56,8 @@ func SameStart(ctx context.Context, c *client.Client, topic, group, start string
 		return err
 	}
 	return Refusal(fmt.Sprintf("group %q of topic %q was created to start at %s, not %s: omit the start, "+
-		"which never changes; to move the group, use 'mortarmq groups reset %[1]s --topic %[2]s'", group, topic, g.Settings.Start, start))
+		"which never changes; to move the group, also run 'mortarmq groups reset %[1]s --topic %[2]s --to %[4]s'",
+		group, topic, g.Settings.Start, start))
 }
 
 // Unused refuses to delete a group that has members. force is how the caller's user overrides that.
