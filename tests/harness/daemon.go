@@ -247,8 +247,25 @@ func (d *Daemon) Health() (ok bool, state string, err error) {
 	return resp.StatusCode == http.StatusOK, h.State, nil
 }
 
-// Signal sends a signal, such as SIGSTOP, to the process.
-func (d *Daemon) Signal(s syscall.Signal) error { return d.cmd.Process.Signal(s) }
+// Signal sends a signal to the process. After SIGSTOP it waits until the process has stopped: its threads keep serving
+// until the one that takes the signal gets a CPU.
+func (d *Daemon) Signal(s syscall.Signal) error {
+	err := d.cmd.Process.Signal(s)
+	if err == nil && s == syscall.SIGSTOP {
+		awaitStopped(d.PID())
+	}
+	return err
+}
+
+// awaitStopped gives up after a second, because a thread that waits for a hung disk cannot stop.
+func awaitStopped(pid int) {
+	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(100 * time.Microsecond) {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		if err != nil || strings.Contains(string(status), "\nState:\tT") {
+			return
+		}
+	}
+}
 
 // PID returns the process id.
 func (d *Daemon) PID() int { return d.cmd.Process.Pid }
