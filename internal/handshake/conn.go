@@ -2,6 +2,7 @@ package handshake
 
 import (
 	"errors"
+	"io"
 	"net"
 	"sync/atomic"
 	"syscall"
@@ -9,8 +10,14 @@ import (
 )
 
 // ErrAbandoned ends a handshake whose other side has given up, without computing anything for it.
-var ErrAbandoned = errors.New("the other side hung up before its handshake was served; " +
-	"if mortarmq_tls_handshakes_waiting is high, its connect timeout is too short for the queue")
+var ErrAbandoned = errors.New("the other side hung up before its handshake was served")
+
+// IsHangUp reports whether a handshake ended with err because the other side left without a TLS alert. That is no
+// failure: a healthy client leaves if its program exits, or if an attempt at another node succeeds first.
+func IsHangUp(err error) bool {
+	return errors.Is(err, ErrAbandoned) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
 
 // Socket is a connection with access to its descriptor. It may wrap a TCP connection.
 type Socket interface {
@@ -31,7 +38,7 @@ type Conn struct {
 	begun  bool // it has had a place
 	waited time.Duration
 	// Write uses these, and closing a tls.Conn writes from any goroutine.
-	holding, wrote, finished atomic.Bool
+	holding, wrote, finished, wasAbandoned atomic.Bool
 }
 
 // Begin returns the connection to run a handshake on. Finish must follow.
@@ -47,7 +54,9 @@ func (q *Queue) Begin(socket Socket, deadline time.Time, onWait func(waiting boo
 // reads and writes through. The socket keeps its postponed deadline.
 func (c *Conn) Finish() time.Duration {
 	c.release()
-	c.finished.Store(true)
+	if !c.finished.Swap(true) && c.wasAbandoned.Load() {
+		c.queue.gate.abandoned.Add(1)
+	}
 	return c.waited
 }
 
@@ -66,16 +75,24 @@ func (c *Conn) Read(b []byte) (int, error) {
 			return 0, err
 		}
 	}
+	if c.begun && IsHangUp(err) { // a port probe has not begun
+		c.wasAbandoned.Store(true)
+	}
 	return n, err
 }
 
 // Write implements net.Conn.
 func (c *Conn) Write(b []byte) (int, error) {
-	if !c.finished.Load() {
-		c.release()
-		c.wrote.Store(true)
+	if c.finished.Load() {
+		return c.Conn.Write(b)
 	}
-	return c.Conn.Write(b)
+	c.release()
+	c.wrote.Store(true)
+	n, err := c.Conn.Write(b)
+	if IsHangUp(err) {
+		c.wasAbandoned.Store(true)
+	}
+	return n, err
 }
 
 func (c *Conn) release() {
@@ -103,7 +120,7 @@ func (c *Conn) acquire() error {
 		}
 	}
 	if err != nil {
-		c.queue.gate.abandoned.Add(1)
+		c.wasAbandoned.Store(true)
 		c.release()
 		return err
 	}

@@ -50,7 +50,8 @@ type Stats struct {
 	Places, Computing, Waiting int
 	// Waited is the total of the waits that have ended.
 	Waited time.Duration
-	// Abandoned counts the connections that were closed, by either side, instead of getting a place.
+	// Abandoned counts the connections that were closed, by either side, instead of getting a place, and those
+	// whose other side hung up later in the handshake.
 	Abandoned uint64
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -53,6 +54,15 @@ type loginState struct {
 
 func (c *conn) mustLogIn() bool { return c.s.opts.Access.Required() && c.login.session.Load() == nil }
 
+func (c *conn) reportFailedHandshake(err error) {
+	if handshake.IsHangUp(err) {
+		return
+	}
+	c.s.counters.tlsFailures.Add(1)
+	c.s.warnRateLimited(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remoteAttr(),
+		slog.Any("error", err))
+}
+
 // startTLS runs the TLS handshake if the port and the client use TLS, and sets c.reader.
 func (c *conn) startTLS() error {
 	var source io.Reader = &c.socket
@@ -69,9 +79,7 @@ func (c *conn) startTLS() error {
 			secure, err := tlsio.ServerVia(c.tcp, gated, o.TLS, nil)
 			c.login.deadline = c.login.deadline.Add(gated.Finish())
 			if err != nil {
-				c.s.counters.tlsFailures.Add(1)
-				c.s.warnRateLimited(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remoteAttr(),
-					slog.Any("error", err))
+				c.reportFailedHandshake(err)
 				return err
 			}
 			secure.ReadThrough(source)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -107,7 +108,7 @@ func (s *Server) lingerAndClose(nc *net.TCPConn) {
 }
 
 func (s *Server) handshakeFailed(addr string, err error) {
-	if s.stopping.Load() { // the broker has closed the connection itself
+	if handshake.IsHangUp(err) || s.stopping.Load() { // a broker that stops closes the connection itself
 		return
 	}
 	s.tlsFailures.Add(1)

@@ -70,13 +70,15 @@ func (h *handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthIn
 		secured := tls.Server(gated, h.config)
 		err := secured.Handshake()
 		gated.Finish()
-		if err != nil {
+		if err == nil {
+			return secured, c, nil
+		}
+		if !handshake.IsHangUp(err) {
 			c.listener.counters.tlsFailures.Add(1)
 			c.listener.warn(logevent.ClientTLSFailed, "TLS handshake with a RocketMQ client failed", "remote", c.remote,
 				"error", err)
-			return nil, nil, err
 		}
-		return secured, c, nil
+		return nil, nil, err
 	case first[0] == firstByteRemoting:
 		c.drop(errRemoting)
 		return nil, nil, errRemoting
