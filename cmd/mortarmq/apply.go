@@ -77,7 +77,7 @@ Columns: result (created or applied; with --dry-run, would_create, would_change 
 			return err
 		}
 		if *dryRun {
-			return invocation.PrintRows(inv, plannedRows(plans))
+			return printPlans(inv, plans)
 		}
 		err = a.applyAll(ctx, plans)
 		return errors.Join(invocation.PrintRows(inv, a.done), err)
@@ -120,27 +120,6 @@ func (a *applier) plan(ctx context.Context, topics []declaredTopic) (plans []top
 		plans = append(plans, plan)
 	}
 	return plans, nil
-}
-
-// plannedRows returns the lines of a dry run.
-func plannedRows(plans []topicPlan) (rows []applyRow) {
-	for _, t := range plans {
-		rows = append(rows, applyRow{plannedResult(t.exists, t.changes || t.grows), t.name, ""})
-		for _, g := range t.groupPlans {
-			rows = append(rows, applyRow{plannedResult(g.exists, g.changes), t.name, g.name})
-		}
-	}
-	return rows
-}
-
-func plannedResult(exists, changes bool) string {
-	switch {
-	case !exists:
-		return "would_create"
-	case changes:
-		return "would_change"
-	}
-	return "unchanged"
 }
 
 func (a *applier) applyAll(ctx context.Context, plans []topicPlan) error {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/clientkit/spread"
@@ -21,6 +22,8 @@ import (
 type topicPlan struct {
 	declaredTopic
 	exists, changes, grows bool
+	// changedKeys are the keys of the file that change an existing topic.
+	changedKeys []string
 	// request has the settings to send, or is nil. The topic has the settings after when the broker has applied them.
 	request []byte
 	after   metadata.TopicSettings
@@ -32,6 +35,8 @@ type topicPlan struct {
 type groupPlan struct {
 	declaredGroup
 	exists, changes, becomesOrdered bool
+	// changedKeys are the keys of the file that change an existing group.
+	changedKeys []string
 }
 
 // checkOffline returns what a broker without topics would refuse. It assumes that dead-letter topics exist.
@@ -132,6 +137,10 @@ func planTopic(ctx context.Context, c *client.Client, t declaredTopic) (topicPla
 		return plan, err
 	}
 	plan.exists, plan.changes, plan.grows = true, plan.after != before, t.partitions > existing.Partitions
+	plan.changedKeys = changedKeys(topicSettings, before.AppendJSON(nil), plan.after.AppendJSON(nil))
+	if plan.grows {
+		plan.changedKeys = append(plan.changedKeys, "partitions")
+	}
 	if err = plan.checkChange(ctx, c, before); err == nil && plan.grows {
 		_, err = c.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{DryRun: true})
 	}
@@ -171,26 +180,48 @@ func planGroup(ctx context.Context, c *client.Client, topic string, g declaredGr
 	} else if err != nil {
 		return plan, err
 	}
-	patch := g.settings.asPatch().JSON()
-	after, err := updating(patch)(&before)
+	patch := g.settings.asPatch()
+	after, err := before.Merge(patch)
 	plan.exists, plan.changes, plan.becomesOrdered = true, !after.Equal(&before), after.Ordered && !before.Ordered
 	if err != nil || !plan.changes {
 		return plan, refusal(err)
 	}
+	plan.changedKeys = changedKeys(groupSettings, before.AppendJSON(nil), after.AppendJSON(nil))
 	if !convert || !before.IsConvertible(&after) {
 		// An older broker has no dry run, and a worker may declare its own group without the grant to update it.
-		_, err := c.PreviewUpdateGroup(ctx, topic, g.name, patch)
+		_, err := c.PreviewUpdateGroup(ctx, topic, g.name, patch.JSON())
 		if err != nil && !errors.Is(err, client.ErrFeatureNotEnabled) && !errors.Is(err, client.ErrAccessDenied) {
 			return plan, err
 		}
 	}
-	risks, err := risksOfChange(ctx, c, topic, g.name, &before, &after)
-	if err != nil || risks.backlog == 0 {
-		return plan, err
+	if risks := before.Risks(&after); len(risks) > 0 {
+		return plan, checkNoBacklog(ctx, c, topic, g.name, risks[0])
 	}
-	return plan, exit.Refusedf("the group has %s, and with the new %s it would %s: wait until it has finished them, or "+
+	return plan, nil
+}
+
+func readGroupSettings(ctx context.Context, c *client.Client, topic, group string) (metadata.GroupSettings, error) {
+	text, err := c.GroupSettings(ctx, topic, group)
+	if err != nil {
+		return metadata.GroupSettings{}, err
+	}
+	return metadata.ParseGroupSettings(text)
+}
+
+// checkNoBacklog refuses a change that has a risk while the group has unfinished messages.
+func checkNoBacklog(ctx context.Context, c *client.Client, topic, group string, risk metadata.Risk) error {
+	groups, err := clientadmin.New(c).Groups(ctx, topic)
+	i := slices.IndexFunc(groups, func(g clientadmin.Group) bool { return g.Name == group })
+	if err != nil || i < 0 {
+		return err
+	}
+	backlog := groups[i].InFlight + groups[i].Waiting
+	if backlog == 0 {
+		return nil
+	}
+	return exit.Refusedf("the group has %s, and with the new %s it would %s: wait until it has finished them, or "+
 		"set --%[2]s with 'mortarmq groups update %[4]s --topic %[5]s', and apply again",
-		risks.backlogText(), flagOf(groupSettings, risks.list[0].Key), risks.list[0].Effect, g.name, topic)
+		cli.Count(int(backlog), "unfinished message"), flagOf(groupSettings, risk.Key), risk.Effect, group, topic)
 }
 
 // checkNewOrder refuses a growth that the broker would refuse once the file's groups are ordered. The broker's dry run

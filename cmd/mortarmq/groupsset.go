@@ -327,13 +327,13 @@ Columns: result (set or dry_run).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
-			func(ctx context.Context, c *client.Client) (client.Effect, error) {
-				if err := settings.limits.checkImplied(ctx, c, topic, args[0]); err != nil {
-					return client.Effect{}, err
-				}
-				return c.PreviewSetGroup(ctx, topic, args[0], wish)
-			})
+		effectOf := func(ctx context.Context, c *client.Client) (client.Effect, error) {
+			if err := settings.limits.checkImplied(ctx, c, topic, args[0]); err != nil {
+				return client.Effect{}, err
+			}
+			return c.PreviewSetGroup(ctx, topic, args[0], wish)
+		}
+		proceed, err := change.confirmGroupSettings(ctx, topic, args[0], effectOf)
 		if !proceed {
 			return err
 		}
@@ -341,7 +341,7 @@ Columns: result (set or dry_run).`,
 			func(ctx context.Context, c *client.Client) error {
 				err := settings.limits.checkImplied(ctx, c, topic, args[0])
 				if err == nil {
-					change.warnGroupRisks(ctx, c, topic, args[0], replacing(wish))
+					change.warnGroupSettings(ctx, c, topic, args[0], effectOf)
 					err = c.SetGroup(ctx, topic, args[0], wish)
 				}
 				return groupChangeError(ctx, inv, topic, args[0], err)

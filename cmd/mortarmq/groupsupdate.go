@@ -49,15 +49,15 @@ Columns: result (updated or dry_run).`,
 		if err != nil {
 			return err
 		}
-		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
-			func(ctx context.Context, c *client.Client) (client.Effect, error) {
-				return c.PreviewUpdateGroup(ctx, topic, args[0], patch)
-			})
+		effectOf := func(ctx context.Context, c *client.Client) (client.Effect, error) {
+			return c.PreviewUpdateGroup(ctx, topic, args[0], patch)
+		}
+		proceed, err := change.confirmGroupSettings(ctx, topic, args[0], effectOf)
 		if !proceed {
 			return err
 		}
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
-			change.warnGroupRisks(ctx, c, topic, args[0], updating(patch))
+			change.warnGroupSettings(ctx, c, topic, args[0], effectOf)
 			return updated(inv, groupChangeError(ctx, inv, topic, args[0], c.UpdateGroup(ctx, topic, args[0], patch)))
 		})
 	})

@@ -41,6 +41,9 @@ func (f *changeFlags) confirm(ctx context.Context, format string, args ...any) e
 // previewer asks the broker for the effect of a change.
 type previewer func(context.Context) (*preview.Report, error)
 
+// effectFunc asks the broker for the effect of a change, on the caller's connection.
+type effectFunc func(context.Context, *client.Client) (client.Effect, error)
+
 // previewWith returns a previewer that runs on a connection of its own.
 func previewWith(
 	inv *invocation.Invocation, ask func(context.Context, *client.Client) (*preview.Report, error),
@@ -55,10 +58,7 @@ func previewWith(
 }
 
 // previewRemoval returns the previewer of a change that removes messages from a topic.
-func previewRemoval(
-	inv *invocation.Invocation, cause preview.Cause, topic string,
-	effectOf func(context.Context, *client.Client) (client.Effect, error),
-) previewer {
+func previewRemoval(inv *invocation.Invocation, cause preview.Cause, topic string, effectOf effectFunc) previewer {
 	return func(ctx context.Context) (*preview.Report, error) {
 		c, err := inv.Dial(ctx)
 		if err != nil {
@@ -188,7 +188,7 @@ func (f *changeFlags) confirmTopicSettings(
 
 // confirmGroupSettings is confirmSettings for a group.
 func (f *changeFlags) confirmGroupSettings(
-	ctx context.Context, topic, group string, effectOf func(context.Context, *client.Client) (client.Effect, error),
+	ctx context.Context, topic, group string, effectOf effectFunc,
 ) (bool, error) {
 	effect := previewWith(f.inv, func(ctx context.Context, c *client.Client) (*preview.Report, error) {
 		e, err := effectOf(ctx, c)

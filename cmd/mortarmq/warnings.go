@@ -50,6 +50,20 @@ func warnPurgeOrder(ctx context.Context, inv *invocation.Invocation, topic strin
 	})
 }
 
+// warnGroupSettings prints the preview of a group's new settings if they have risks, unless a question has shown it.
+func (f *changeFlags) warnGroupSettings(
+	ctx context.Context, c *client.Client, topic, group string, effectOf effectFunc,
+) {
+	if f.asks() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.inv.Timeout/3) // the rest is for the change
+	defer cancel()
+	if e, err := effectOf(ctx, c); err == nil && len(e.Risks) > 0 {
+		noteEffect(f.inv, preview.GroupUpdate(topic, group, &e))
+	}
+}
+
 // warnRetention names the Kafka groups that lag, if settings limit the retention.
 func warnRetention(ctx context.Context, inv *invocation.Invocation, topic string, settings []byte) {
 	var named namedSettings

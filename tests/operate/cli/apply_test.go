@@ -74,6 +74,9 @@ func TestApply_ADryRunListsTheChangesAndMakesNone(t *testing.T) {
 		wantOutput(t, succeed(t, d, "apply %s --dry-run", file), "would_change\tgrown\t\nwould_create\tnew\t\n"+
 			"would_create\tnew\tg\nunchanged\tsame\t\nwould_change\tsame\tg\nunchanged\tsame\th\nwould_change\tt\t\n")
 	}
+	_, said := runBoth(t, d, 0, "", "apply", file, "--dry-run")
+	wantOutput(t, said, "mortarmq: topics.grown: would change partitions\n"+
+		"mortarmq: topics.same.groups.g: would change lease\nmortarmq: topics.t: would change index\n")
 	succeed(t, d, "apply %s", file)
 	wantCount(t, succeed(t, d, "apply %s --dry-run", file), "unchanged", 7)
 }
@@ -169,8 +172,7 @@ func TestApply_ChangesNothingIfABacklogWouldBeSkippedOrReordered(t *testing.T) {
 	}
 	wantError(t, d, 4, "there is no topic", "topics", "describe", "a")
 	succeed(t, d, "apply %s", group(`"tags": ["x", "y", "z"], "max-age": "2h", "ordered": true`))
-	wantNote(t, d, "has 1 unfinished message, and will skip messages with other tags",
-		"groups", "update", "g", "--topic", "t", "--tags", "x,y")
+	wantNote(t, d, "will skip messages with other tags", "groups", "update", "g", "--topic", "t", "--tags", "x,y")
 	wantOutput(t, succeed(t, d, "sub t --group g --exit-empty"), "first\n")
 	succeed(t, d, "apply %s", group(strings.Join(risky, ", ")))
 }

@@ -55,3 +55,25 @@ func TestDryRun_OfNewSettingsNeverSuggestsThatNothingIsLost(t *testing.T) {
 		}
 	}
 }
+
+func TestPreview_AScriptIsToldWhatTheDryRunSays(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	succeed(t, d, "topics create t --partitions 1")
+	run(t, d, 0, numberedLines(7), "pub", "t", "--tag", "red")
+	run(t, d, 0, numberedLines(3), "pub", "t", "--tag", "blue")
+	for _, verb := range []string{"update", "set"} {
+		succeed(t, d, "groups create %s --topic t", verb)
+		harmless := []string{"groups", verb, verb, "--topic", "t", "--max-members", "5"}
+		if _, said := runBoth(t, d, 0, "", harmless...); strings.Contains(said, "skip") {
+			t.Errorf("groups %s warned of a harmless change: %s", verb, said)
+		}
+		risky := []string{"groups", verb, verb, "--topic", "t", "--tags", "blue"}
+		_, previewed := runBoth(t, d, 0, "", append(risky, "--dry-run")...)
+		if !strings.Contains(previewed, "it will skip 7 unfinished messages") {
+			t.Errorf("groups %s --dry-run: %s", verb, previewed)
+		}
+		wantNote(t, d, previewed, risky...)
+		wantOutput(t, succeed(t, d, "sub t --group %s --exit-empty", verb), numberedLines(3))
+	}
+}

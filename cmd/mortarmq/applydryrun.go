@@ -1,0 +1,51 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+)
+
+// printPlans prints the result of apply --dry-run, and names the keys that would change on standard error.
+func printPlans(inv *invocation.Invocation, plans []topicPlan) error {
+	var rows []applyRow
+	note := func(path string, keys []string) {
+		if len(keys) > 0 {
+			inv.Note("%s: would change %s", path, strings.Join(keys, ", "))
+		}
+	}
+	for _, t := range plans {
+		rows = append(rows, applyRow{plannedResult(t.exists, t.changes || t.grows), t.name, ""})
+		note("topics."+t.name, t.changedKeys)
+		for _, g := range t.groupPlans {
+			rows = append(rows, applyRow{plannedResult(g.exists, g.changes), t.name, g.name})
+			note("topics."+t.name+".groups."+g.name, g.changedKeys)
+		}
+	}
+	return invocation.PrintRows(inv, rows)
+}
+
+func plannedResult(exists, changes bool) string {
+	switch {
+	case !exists:
+		return "would_create"
+	case changes:
+		return "would_change"
+	}
+	return "unchanged"
+}
+
+// changedKeys compares two JSON objects of package metadata, and returns the flags of the settings that differ.
+func changedKeys(all []setting, before, after []byte) (flags []string) {
+	var was, now namedSettings
+	_, _ = json.Unmarshal(before, &was), json.Unmarshal(after, &now) // package metadata writes valid JSON
+	for _, s := range slices.Concat(all, []setting{{flag: "shared", key: "shared"}}) {
+		if !bytes.Equal(was[s.key], now[s.key]) {
+			flags = append(flags, s.flag)
+		}
+	}
+	return flags
+}
