@@ -1,9 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"encoding/json"
-	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
@@ -20,6 +17,9 @@ func printPlans(inv *invocation.Invocation, plans []topicPlan) error {
 	for _, t := range plans {
 		rows = append(rows, applyRow{plannedResult(t.exists, t.changes || t.grows), t.name, ""})
 		note("topics."+t.name, t.changedKeys)
+		if t.grows {
+			inv.Note("topics.%s: would grow to %d partitions, which moves keys and cannot be undone", t.name, t.partitions)
+		}
 		for _, g := range t.groupPlans {
 			rows = append(rows, applyRow{plannedResult(g.exists, g.changes), t.name, g.name})
 			note("topics."+t.name+".groups."+g.name, g.changedKeys)
@@ -36,16 +36,4 @@ func plannedResult(exists, changes bool) string {
 		return "would_change"
 	}
 	return "unchanged"
-}
-
-// changedKeys compares two JSON objects of package metadata, and returns the flags of the settings that differ.
-func changedKeys(all []setting, before, after []byte) (flags []string) {
-	var was, now namedSettings
-	_, _ = json.Unmarshal(before, &was), json.Unmarshal(after, &now) // package metadata writes valid JSON
-	for _, s := range slices.Concat(all, []setting{{flag: "shared", key: "shared"}}) {
-		if !bytes.Equal(was[s.key], now[s.key]) {
-			flags = append(flags, s.flag)
-		}
-	}
-	return flags
 }

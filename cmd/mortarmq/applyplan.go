@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -22,7 +23,7 @@ import (
 type topicPlan struct {
 	declaredTopic
 	exists, changes, grows bool
-	// changedKeys are the keys of the file that change an existing topic.
+	// changedKeys are the settings of an existing topic that change, as the file names them.
 	changedKeys []string
 	// request has the settings to send, or is nil. The topic has the settings after when the broker has applied them.
 	request []byte
@@ -35,7 +36,7 @@ type topicPlan struct {
 type groupPlan struct {
 	declaredGroup
 	exists, changes, becomesOrdered bool
-	// changedKeys are the keys of the file that change an existing group.
+	// changedKeys are the settings of an existing group that change, as the file names them.
 	changedKeys []string
 }
 
@@ -83,6 +84,23 @@ func newPlan(t declaredTopic, before metadata.TopicSettings) (topicPlan, error) 
 		err = metadata.CheckPartitionCount(t.name, int(t.partitions))
 	}
 	return plan, refusal(err)
+}
+
+// effectiveKeys returns the keys of the file without which a topic that has the settings before would end up with other
+// settings. Comparing the stored forms would name the wrong keys, because some settings are stored as Kafka configs.
+func (p *topicPlan) effectiveKeys(before metadata.TopicSettings) (keys []string) {
+	for _, s := range topicSettings {
+		without := p.declaredTopic
+		without.settings = maps.Clone(without.settings)
+		delete(without.settings, s.key)
+		if s.key == clientadmin.TopicKafka {
+			without.kafka = nil
+		}
+		if other, err := newPlan(without, before); err != nil || other.after != p.after {
+			keys = append(keys, s.flag)
+		}
+	}
+	return keys
 }
 
 // risks lists how the declaration would remove or lose messages of a topic that has the settings before.
@@ -137,10 +155,7 @@ func planTopic(ctx context.Context, c *client.Client, t declaredTopic) (topicPla
 		return plan, err
 	}
 	plan.exists, plan.changes, plan.grows = true, plan.after != before, t.partitions > existing.Partitions
-	plan.changedKeys = changedKeys(topicSettings, before.AppendJSON(nil), plan.after.AppendJSON(nil))
-	if plan.grows {
-		plan.changedKeys = append(plan.changedKeys, "partitions")
-	}
+	plan.changedKeys = plan.effectiveKeys(before)
 	if err = plan.checkChange(ctx, c, before); err == nil && plan.grows {
 		_, err = c.GrowTopic(ctx, t.name, t.partitions, client.GrowOptions{DryRun: true})
 	}
@@ -186,7 +201,10 @@ func planGroup(ctx context.Context, c *client.Client, topic string, g declaredGr
 	if err != nil || !plan.changes {
 		return plan, refusal(err)
 	}
-	plan.changedKeys = changedKeys(groupSettings, before.AppendJSON(nil), after.AppendJSON(nil))
+	plan.changedKeys = changedFlags(groupSettings, before.AppendJSON(nil), after.AppendJSON(nil))
+	if after.Shared != before.Shared {
+		plan.changedKeys = append(plan.changedKeys, "shared")
+	}
 	if !convert || !before.IsConvertible(&after) {
 		// An older broker has no dry run, and a worker may declare its own group without the grant to update it.
 		_, err := c.PreviewUpdateGroup(ctx, topic, g.name, patch.JSON())
@@ -219,8 +237,8 @@ func checkNoBacklog(ctx context.Context, c *client.Client, topic, group string, 
 	if backlog == 0 {
 		return nil
 	}
-	return exit.Refusedf("the group has %s, and with the new %s it would %s: wait until it has finished them, or "+
-		"set --%[2]s with 'mortarmq groups update %[4]s --topic %[5]s', and apply again",
+	return exit.Refusedf("the group has %s, and with the new %s setting it would %s: wait until it has finished "+
+		"them, or change --%[2]s with 'mortarmq groups update %[4]s --topic %[5]s', and apply again",
 		cli.Count(int(backlog), "unfinished message"), flagOf(groupSettings, risk.Key), risk.Effect, group, topic)
 }
 

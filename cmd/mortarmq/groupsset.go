@@ -152,7 +152,7 @@ mismatch and the exit code is 4. Settings are compared only if you give at least
 then count as their defaults. Use 'groups update' to change settings and 'groups reset' to move the group.
 
 A --retry list has up to 64 delays of 10ms to 24h, and the last one repeats. --ordered without --shared
-allows delays up to 30s, which excludes rocketmq. --broadcast and --shared cannot be changed later. Both
+allows delays up to 30s, which excludes rocketmq. --broadcast and --shared cannot be undone. Both
 exclude --strategy and --handover; --broadcast also excludes --ordered, --retry and --max-attempts.
 
 --shared --ordered keeps the order of each key: any member may get any key, and a failing message blocks
@@ -303,7 +303,7 @@ values when omitted, as does --ordered in a shared group. A paused group stays p
 group needs --broadcast every time.
 
 Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
-On a terminal, the command asks before it makes the group skip its backlog, unless --yes is given.
+On a terminal, the command asks first if the group could skip or reorder messages, unless --yes is given.
 
 Columns: result (set or dry_run).`,
 		Example: `  mortarmq groups set billing --topic orders --ordered --max-attempts 10
@@ -333,7 +333,14 @@ Columns: result (set or dry_run).`,
 			}
 			return c.PreviewSetGroup(ctx, topic, args[0], wish)
 		}
-		proceed, err := change.confirmGroupSettings(ctx, topic, args[0], effectOf)
+		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
+			func(ctx context.Context, c *client.Client) (client.Effect, error) {
+				e, err := effectOf(ctx, c)
+				if err == nil && (change.dryRun || len(e.Risks) > 0) {
+					warnOmitted(ctx, inv, c, topic, args[0], wish)
+				}
+				return e, err
+			})
 		if !proceed {
 			return err
 		}

@@ -23,7 +23,7 @@ apply from the next attempt; a new strategy causes a rebalance.
 On an upgraded broker, --handover, --idle-expiry, --max-age, --max-in-flight, --max-members, --max-rate
 and --tags require 'cluster finalize'.
 New --tags do not bring back messages that were skipped; 'groups reset' does.
-On a terminal, the command asks before it makes the group skip its backlog, unless --yes is given.
+On a terminal, the command asks first if the group could skip or reorder messages, unless --yes is given.
 
 Columns: result (updated or dry_run).`,
 		Example: `  mortarmq groups update billing --topic orders --lease 60s --handover 5m

@@ -133,8 +133,8 @@ func (f *changeFlags) confirmDeletion(ctx context.Context, effect previewer, que
 	return err == nil, err
 }
 
-// confirmSettings makes the dry run of a change of settings, or has it confirmed if it removes or skips messages that
-// are stored now. It reports whether to go on and make the change. explain words the broker's errors.
+// confirmSettings makes the dry run of a change of settings, or has it confirmed if it can lose or reorder messages,
+// now or later. It reports whether to go on and make the change. explain words the broker's errors.
 func (f *changeFlags) confirmSettings(
 	ctx context.Context, effect previewer, explain func(error) error, question string,
 ) (bool, error) {
@@ -149,12 +149,9 @@ func (f *changeFlags) confirmSettings(
 		return false, printDryRun(f.inv, r)
 	case err != nil: // the change may work all the same, for example while a replica group is down
 		f.inv.Note("cannot preview the change: %v", err)
-	case r.Loses() || r.Compacts || r.Approximate:
+	case r.Risky || r.Loses() || r.Approximate:
 		noteEffect(f.inv, r)
 	default:
-		if r.Risky {
-			noteEffect(f.inv, r)
-		}
 		return true, nil
 	}
 	err = f.confirm(ctx, "%s", question)

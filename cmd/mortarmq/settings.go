@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -67,6 +68,18 @@ func flagNames(settings []setting) (names []string) {
 // flagOf returns the flag of the setting with a JSON key.
 func flagOf(settings []setting, key string) string {
 	return settings[slices.IndexFunc(settings, func(s setting) bool { return string(s.key) == key })].flag
+}
+
+// changedFlags compares two JSON objects of package metadata, and returns the flags of the settings that differ.
+func changedFlags(settings []setting, before, after []byte) (flags []string) {
+	var was, now namedSettings
+	_, _ = json.Unmarshal(before, &was), json.Unmarshal(after, &now) // package metadata writes valid JSON
+	for _, s := range settings {
+		if !bytes.Equal(was[s.key], now[s.key]) {
+			flags = append(flags, s.flag)
+		}
+	}
+	return flags
 }
 
 // namedSettings are the settings given on a command line, by key.

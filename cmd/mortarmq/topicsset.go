@@ -139,7 +139,7 @@ and each such change is reported on standard error. To keep them, use 'topics up
 --index, --max-key-bytes, compaction and Kafka configs change only if you give them.
 
 A shorter retention permanently removes messages within a minute or two. --dry-run says how many.
-On a terminal, the command asks before it removes any or starts compaction, unless --yes is given.
+On a terminal, the command asks first if the change can lose messages, unless --yes is given.
 
 Columns: result (set or dry_run).`,
 		Example: `  mortarmq topics set orders --retention 7d --durability local

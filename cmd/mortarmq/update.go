@@ -25,7 +25,7 @@ func topicsUpdate(inv *invocation.Invocation) *cobra.Command {
 without a retention of its own uses the broker's dlq_retention_ms, which is unlimited by default.
 
 A shorter retention permanently removes messages within a minute or two. --dry-run says how many.
-On a terminal, the command asks before it removes any or starts compaction, unless --yes is given.
+On a terminal, the command asks first if the change can lose messages, unless --yes is given.
 
 --partitions raises the partition count, which cannot be undone. Keys are then hashed over the new count,
 so a key's later messages may overtake its earlier ones. The command asks for confirmation, or needs --yes.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/internal/clientkit/preview"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
@@ -61,6 +63,21 @@ func (f *changeFlags) warnGroupSettings(
 	defer cancel()
 	if e, err := effectOf(ctx, c); err == nil && len(e.Risks) > 0 {
 		noteEffect(f.inv, preview.GroupUpdate(topic, group, &e))
+	}
+}
+
+// warnOmitted names the settings of a group that 'groups set' would reset because wish omits them.
+func warnOmitted(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic, group string, wish []byte) {
+	before, readErr := readGroupSettings(ctx, c, topic, group)
+	given, givenErr := metadata.ParseGroupSettings(wish)
+	named, namedErr := metadata.ParseGroupPatch(wish)
+	if cmp.Or(readErr, givenErr, namedErr) != nil {
+		return
+	}
+	after := given.Inherit(&before, named)
+	omitted := slices.DeleteFunc(slices.Clone(groupSettings), func(s setting) bool { return named[string(s.key)] != nil })
+	for _, flag := range changedFlags(omitted, before.AppendJSON(nil), after.AppendJSON(nil)) {
+		inv.Note("--%s is omitted, so it would return to its default", flag)
 	}
 }
 

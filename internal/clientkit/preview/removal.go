@@ -45,7 +45,7 @@ func RemovalForGroups(
 	if e.Messages > 0 || !e.Compacts { // beside compaction, a count of 0 would read as no loss
 		r.say("%s permanently removes %s%s.", cause, count(e.Messages, "message"), includingDelayed(e.Delayed))
 		if cause == Retention && r.Risky {
-			r.say("More can be lost later: that count covers only this check.")
+			r.say("More can be lost later: that count covers only this check, and a size limit removes only whole segments.")
 		}
 	}
 	if e.HeldBack > 0 {

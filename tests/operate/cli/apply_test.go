@@ -75,7 +75,7 @@ func TestApply_ADryRunListsTheChangesAndMakesNone(t *testing.T) {
 			"would_create\tnew\tg\nunchanged\tsame\t\nwould_change\tsame\tg\nunchanged\tsame\th\nwould_change\tt\t\n")
 	}
 	_, said := runBoth(t, d, 0, "", "apply", file, "--dry-run")
-	wantOutput(t, said, "mortarmq: topics.grown: would change partitions\n"+
+	wantOutput(t, said, "mortarmq: topics.grown: would grow to 2 partitions, which moves keys and cannot be undone\n"+
 		"mortarmq: topics.same.groups.g: would change lease\nmortarmq: topics.t: would change index\n")
 	succeed(t, d, "apply %s", file)
 	wantCount(t, succeed(t, d, "apply %s --dry-run", file), "unchanged", 7)

@@ -45,16 +45,22 @@ func (o operator) decline(command string, code int, want string) {
 	}
 }
 
-func TestSettings_AskBeforeStoredMessagesAreLost(t *testing.T) {
+func TestSettings_AskBeforeMessagesCanBeLostOrReordered(t *testing.T) {
 	o := operator{t, site.Start(t, site.Options{}).Broker()}
 	o.answer("", "topics create t --partitions 1", exit.OK)
 	o.answer("", "pub t first second --key k --tag x", exit.OK)
 	o.answer("", "groups create g --topic t --lease 1m", exit.OK)
+	o.answer("", "groups create o --topic t --ordered --lease 1m", exit.OK)
 	for command, effect := range map[string]string{
-		"topics update t --compact":          "does not count what compaction removes",
-		"topics set t --compact":             "does not count what compaction removes",
-		"groups update g --topic t --tags y": "will skip 2 unfinished messages",
-		"groups set g --topic t --tags y":    "will skip 2 unfinished messages",
+		"topics update t --durability memory":       "a crash can lose it",
+		"topics update t --retention 7d":            "More can be lost later",
+		"groups update g --topic t --tags x":        "will skip messages with other tags",
+		"groups update o --topic t --ordered=false": "will no longer be ordered",
+		"groups set o --topic t":                    "--lease is omitted, so it would return to its default",
+		"topics update t --compact":                 "does not count what compaction removes",
+		"topics set t --compact":                    "does not count what compaction removes",
+		"groups update g --topic t --tags y":        "will skip 2 unfinished messages",
+		"groups set g --topic t --tags y":           "will skip 2 unfinished messages",
 	} {
 		o.decline(command, exit.Local, effect)
 		o.decline(command+" --dry-run", exit.OK, effect)
@@ -62,10 +68,10 @@ func TestSettings_AskBeforeStoredMessagesAreLost(t *testing.T) {
 	o.decline("groups update missing --topic t --tags y", exit.Refused, "missing")
 	o.decline("groups set g --topic t --max-rate 1/s", exit.Refused, "not a work queue")
 
-	// These lose no stored message, so nothing is asked.
-	o.decline("groups update g --topic t --tags x", exit.OK, "updated")
+	// These can lose nothing, so nothing is asked.
+	o.decline("groups update o --topic t --lease 2m", exit.OK, "updated")
 	o.decline("groups set g --topic t --max-attempts 3", exit.OK, "set")
-	o.decline("topics update t --durability memory", exit.OK, "a crash can lose it")
+	o.decline("topics update t --index", exit.OK, "updated")
 	o.decline("sub t --group g --count 1", exit.OK, "first")
 
 	o.decline("topics update t --compact --yes", exit.OK, "updated")
