@@ -255,7 +255,8 @@ func (e *expiryTask) firstKeptBySize(st *stream) Sequence {
 	if e.req.Bytes <= 0 {
 		return st.segs[0].base
 	}
-	total, n := st.writeOffset, len(st.segs)-1
+	// Count the padding that the next sweep adds, so that a preview finds the same as a later check.
+	total, n := st.writeOffset+int64(format.PadLen(st.writeOffset)), len(st.segs)-1
 	for n > 0 && total < e.req.Bytes {
 		n--
 		total += st.segs[n].endOffset

@@ -42,3 +42,23 @@ func TestExpire_StopsWaitingForAStalledWriteback(t *testing.T) {
 		t.Errorf("done is %v, with %+v, want an incomplete result", *done, e)
 	}
 }
+
+// A sweep pads the active segment. A preview before it must find what the retention check after it finds.
+func TestExpire_PaddingDoesNotChangeWhatExceedsASizeLimit(t *testing.T) {
+	s := newShelf(t)
+	s.fill(40, p0)
+	s.publish(100, p0)
+	s.now += DefaultWriteOutEvery
+	s.settle()
+	st := s.s.streams.messages[1][0]
+	unpadded := st.writeOffset
+	limit := Expiry{Bytes: unpadded + 1}
+	before := s.expire(limit)[0]
+	s.sweep()
+	if st.writeOffset == unpadded {
+		t.Fatal("the sweep has added no padding")
+	}
+	if after := s.expire(limit)[0]; before != after {
+		t.Errorf("the partition may begin with record %d before the sweep, and with %d after it", before, after)
+	}
+}
