@@ -87,9 +87,9 @@ func (c *Conn) Write(b []byte) (int, error) {
 		return c.Conn.Write(b)
 	}
 	c.release()
-	c.wrote.Store(true)
+	isFirst := !c.wrote.Swap(true)
 	n, err := c.Conn.Write(b)
-	if IsHangUp(err) {
+	if isFirst && IsHangUp(err) { // a later write may be the alert that ends a failed handshake
 		c.wasAbandoned.Store(true)
 	}
 	return n, err

@@ -36,7 +36,7 @@ func Handshakes(n handshake.Stats) []admin.Counter {
 		admin.Counter{Name: "mortarmq_tls_handshake_wait_seconds_total", Value: n.Waited.Seconds(),
 			Help: "Time that TLS handshakes have waited for CPU time, summed over connections."},
 		counter("mortarmq_tls_handshakes_abandoned_total", n.Abandoned,
-			"Connections that closed during their TLS handshake, as after a client's timeout. They are not failures."),
+			"Connections that closed during their TLS handshake, as after a timeout, or if Node.js rejects the certificate."),
 	}
 }
 
