@@ -206,9 +206,10 @@ func planGroup(ctx context.Context, c *client.Client, topic string, g declaredGr
 		plan.changedKeys = append(plan.changedKeys, "shared")
 	}
 	if !convert || !before.IsConvertible(&after) {
-		// An older broker has no dry run, and a worker may declare its own group without the grant to update it.
 		_, err := c.PreviewUpdateGroup(ctx, topic, g.name, patch.JSON())
-		if err != nil && !errors.Is(err, client.ErrFeatureNotEnabled) && !errors.Is(err, client.ErrAccessDenied) {
+		// A worker may give its own group the first settings without the grant to update it.
+		mayDeclare := errors.Is(err, client.ErrAccessDenied) && before.IsDefault()
+		if err != nil && !mayDeclare && !errors.Is(err, client.ErrFeatureNotEnabled) { // an older broker has no dry run
 			return plan, err
 		}
 	}

@@ -41,11 +41,13 @@ var offlineCommands = []string{
 
 // A denial is a command line and the users who lack its grant. In args, DIR is an empty directory, HANDLE a pending
 // transaction, SIDES the flags of an import, SWITCH the file of a finished one, KAFKA the Kafka listener, BACKUP a
-// backup, and TOPICS a file that declares more partitions for orders.
+// backup, TOPICS a file that declares more partitions for orders, and LEASE one that changes a setting of billing.
 type denial struct{ command, args, users string }
 
 var denials = []denial{
 	{"apply", "TOPICS", "elsewhere shop"},
+	{"apply", "LEASE --dry-run", "billing"},
+	{"apply", "LEASE", "billing"},
 	{"backup", "DIR", "owner"},
 	{"backup check-fence", "BACKUP", "owner"},
 	{"backup unfence", "", "owner"},
@@ -160,6 +162,7 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 	sides, switchFile := importSides(t, d)
 	topics := filepath.Join(t.TempDir(), "topics.json")
 	harness.Check(t, os.WriteFile(topics, []byte(`{"topics": {"orders": {"partitions": 2}}}`), 0o600))
+	lease := declarations(t, `"orders": {"groups": {"billing": {"lease": "1m"}}}`)
 	backup := t.TempDir()
 	root("backup " + backup)
 
@@ -167,7 +170,7 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 	for _, c := range denials {
 		for user := range strings.FieldsSeq(c.users) {
 			args := strings.NewReplacer("DIR", t.TempDir(), "HANDLE", handle, "SIDES", sides, "SWITCH", switchFile,
-				"KAFKA", d.KafkaAddr, "TOPICS", topics, "BACKUP", backup)
+				"KAFKA", d.KafkaAddr, "TOPICS", topics, "LEASE", lease, "BACKUP", backup)
 			line := c.command + " " + args.Replace(c.args)
 			stdout, stderr, code := runAny(t, d, "", append(as(user, line), noDeadline)...)
 			if code != 4 || !namesAGrant.MatchString(stderr) {
