@@ -112,14 +112,14 @@ func (r release) upgrade(values string, more ...string) {
 }
 
 // installLastRelease installs the chart and the image of the last release. Its directory is named after its commit.
-func (r release) installLastRelease(values string) {
+func (r release) installLastRelease(values string, more ...string) {
 	r.Helper()
 	loadBroker(r.T, releaseImage, releaseVariable)
 	commit, dir := strings.TrimPrefix(filepath.Base(os.Getenv(releaseVariable)), "release-"), r.TempDir()
 	harness.Run(r.T, "bash", "-o", "pipefail", "-c", `git -C "$0" archive "$1" deploy | tar -x -C "$2"`,
 		doctest.Root(r.T), commit, dir)
 	r.chart = filepath.Join(dir, "deploy", "helm")
-	r.upgrade(values + ",image=" + releaseImage)
+	r.upgrade(values+",image="+releaseImage, more...)
 }
 
 // refuse requires that an upgrade fails with this text.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -62,16 +63,25 @@ func (r release) checkOwnSecrets(as login, topic string) {
 	harness.Check(r, kafkaClient(r.T, as).ProduceSync(ctx, record).FirstErr())
 }
 
+var keepsDeadLetters = regexp.MustCompile(`dlq_retention_ms\W+0\b`)
+
 func TestSoakChart_KeepsTheLastReleasesSecretsAndRevivesNone(t *testing.T) {
 	r := newRelease(t, "secrets")
-	r.installLastRelease("standalone=true,backup.enabled=true,backup.schedule=@yearly,topics.t.partitions=1,users.shop.publish={t}")
+	const values = "standalone=true,backup.enabled=true,backup.schedule=@yearly,topics.t.partitions=1," +
+		"users.shop.publish={t}"
+	r.installLastRelease(values)
 	r.mortarmq("pub", "t", "kept")
 	secrets := r.secrets()
+	listTopics := func() error {
+		_, err := r.try("", "kubectl", "exec", "mortarmq-0", "--", "mortarmq", "topics", "list")
+		return err
+	}
 	checkKept := func() {
 		t.Helper()
 		if !maps.Equal(r.secrets(), secrets) {
 			t.Error("a secret has changed")
 		}
+		r.eventually(listTopics) // the DNS cache may still have the address of a replaced pod
 		if got := r.mortarmq("sub", "t", "--exit-empty"); got != "kept" {
 			t.Errorf("the topic has %q", got)
 		}
@@ -81,6 +91,15 @@ func TestSoakChart_KeepsTheLastReleasesSecretsAndRevivesNone(t *testing.T) {
 	r.step("roll back to the last release", func() { r.run("helm", "rollback", "mortarmq", "--wait") })
 	checkKept()
 	r.step("upgrade again", func() { r.upgrade("image=" + currentImage) })
+	checkKept()
+	r.step("return to the last release by the guide", func() {
+		r.installLastRelease(values+",config.dlq_retention_ms=0", "--reset-values")
+	})
+	checkKept()
+	if got := r.kubectl("get", "configmaps", "--output", "jsonpath={.items[*].data}"); !keepsDeadLetters.MatchString(got) {
+		t.Errorf("the last release would delete dead letters: %s", got)
+	}
+	r.step("upgrade a third time", func() { r.upgrade("image=" + currentImage) })
 	checkKept()
 
 	pod, revoked := r.get("pod/mortarmq-0", ".metadata.uid"), []login{r.login("admin"), r.login("shop")}
@@ -101,10 +120,7 @@ func TestSoakChart_KeepsTheLastReleasesSecretsAndRevivesNone(t *testing.T) {
 		}
 	}
 	harness.Check(t, publishAs(t.Context(), r.login("shop"), "t"))
-	r.eventually(func() error {
-		_, err := r.try("", "kubectl", "exec", "mortarmq-0", "--", "mortarmq", "topics", "list")
-		return err
-	})
+	r.eventually(listTopics)
 	if r.get("pod/mortarmq-0", ".metadata.uid") != pod {
 		t.Error("the pod was replaced")
 	}
