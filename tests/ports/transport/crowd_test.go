@@ -13,7 +13,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,7 +23,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/testca"
@@ -104,15 +102,11 @@ func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
 	}
 }
 
-// clientHandshakes keeps this process responsive. It stands in for thousands of machines, and would otherwise fill its
-// own run queues and miss the brokers' deadlines. A hello costs far less than its response, so a crowd still forms.
-var clientHandshakes = handshake.NewGate(runtime.GOMAXPROCS(0)).NewQueue()
-
 // member is a Go client with the default timeouts and backoff. It starts without TLS, which keeps the setup cheap.
 type member struct {
 	producer *client.Producer
 	secure   *atomic.Pointer[tls.Config]
-	sockets  socketLimit
+	dialer   *crowdDialer
 
 	mu    sync.Mutex
 	plain []net.Conn
@@ -122,7 +116,7 @@ func (m *member) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	m.mu.Lock()
 	if config := m.secure.Load(); config != nil {
 		m.mu.Unlock()
-		return m.sockets.dial(ctx, func() (net.Conn, error) { return clientHandshakes.Dial(ctx, addr, config) })
+		return m.dialer.dial(ctx, addr, config)
 	}
 	defer m.mu.Unlock()
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -202,9 +196,9 @@ func (s storm) run(t *testing.T) (growth int64) {
 	var secure atomic.Pointer[tls.Config]
 	var joining errgroup.Group
 	joining.SetLimit(64)
-	crowd, sockets := make([]member, n), newSocketLimit(t)
+	crowd, dialer := make([]member, n), newCrowdDialer(newSocketLimit(t))
 	for i := range crowd {
-		crowd[i].secure, crowd[i].sockets = &secure, sockets
+		crowd[i].secure, crowd[i].dialer = &secure, dialer
 		joining.Go(func() error { return crowd[i].join(t, addrs) })
 	}
 	check(t, joining.Wait())
@@ -224,8 +218,14 @@ func (s storm) run(t *testing.T) (growth int64) {
 	var returning errgroup.Group
 	var in atomic.Int64
 	for i := range crowd {
+		crowd[i].cut(0) // this frees the descriptors for the burst
+	}
+	returning.Go(func() error {
+		dialer.burst(ctx, f.Nodes[leader].ClientAddr, n)
+		return nil
+	})
+	for i := range crowd {
 		returning.Go(func() error {
-			crowd[i].cut(0)
 			if err := crowd[i].publish(ctx); err != nil {
 				return fmt.Errorf("only %d of %d clients got in: %w", in.Load(), n, err)
 			}
