@@ -328,13 +328,13 @@ Columns: result (set or dry_run).`,
 			wish = []byte("{}")
 		}
 		effectOf := func(ctx context.Context, c *client.Client) (client.Effect, error) {
-			if err := settings.limits.checkImplied(ctx, c, topic, args[0]); err != nil {
-				return client.Effect{}, err
-			}
 			return c.PreviewSetGroup(ctx, topic, args[0], wish)
 		}
 		proceed, err := change.confirmGroupSettings(ctx, topic, args[0],
 			func(ctx context.Context, c *client.Client) (client.Effect, error) {
+				if err := settings.limits.checkImplied(ctx, c, topic, args[0]); err != nil {
+					return client.Effect{}, err
+				}
 				e, err := effectOf(ctx, c)
 				if err == nil && (change.dryRun || len(e.Risks) > 0) {
 					warnOmitted(ctx, inv, c, topic, args[0], wish)

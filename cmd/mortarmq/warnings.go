@@ -61,8 +61,11 @@ func (f *changeFlags) warnGroupSettings(
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.inv.Timeout/3) // the rest is for the change
 	defer cancel()
-	if e, err := effectOf(ctx, c); err == nil && len(e.Risks) > 0 {
+	switch e, err := effectOf(ctx, c); {
+	case err == nil && len(e.Risks) > 0:
 		noteEffect(f.inv, preview.GroupUpdate(topic, group, &e))
+	case err != nil && !refusesChange(err): // no warning would look like no risk
+		f.inv.Note("cannot preview the change: %v", err)
 	}
 }
 

@@ -261,6 +261,18 @@ func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
 	})
 }
 
+func TestCLI_SaysThatAReleasedBrokerCannotPreviewAChange(t *testing.T) {
+	forReleases(t, supported, func(t *testing.T, release *version) {
+		d := release.deploy(t, standalone, release)
+		d.cli(current, "topics create orders --partitions 1")
+		d.cli(current, "groups create billing --topic orders --ordered")
+		r := d.cli(current, "groups update billing --topic orders --ordered=false")
+		if r.code != 0 || !strings.Contains(r.stderr, "cannot preview the change") {
+			t.Errorf("got %+v, want the change with a note", r)
+		}
+	})
+}
+
 func runScript(t *testing.T, release, cli, broker *version, format string) surface {
 	s, d := surface{}, release.deploy(t, standalone, broker)
 	seedDeadLetters(d)
