@@ -118,7 +118,8 @@ func (l *newestFirst) take(ctx context.Context) error {
 func (l *newestFirst) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.held = l.waiters.Len() > 0; l.held {
+	l.held = l.waiters.Len() > 0
+	if l.held {
 		close(l.waiters.Remove(l.waiters.Back()).(chan struct{}))
 	}
 }
