@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
@@ -107,6 +108,12 @@ type partKey struct {
 	topic, group string
 }
 
+// part is the last value of such a series, and the scrape that saw it.
+type part struct {
+	value  float64
+	scrape uint64
+}
+
 // totals sums the series of all topics but some.
 //
 // The plain sum of counters falls when a topic is deleted or a group is reset. Prometheus would take that for a restart
@@ -117,7 +124,8 @@ type totals struct {
 	// mu is held from before a snapshot is taken until it is summed, because an older one would look like a reset.
 	mu       sync.Mutex
 	counters totalTable
-	parts    map[partKey]float64 // the last value of each counter, unless that was 0
+	parts    map[partKey]*part // each counter whose last value was not 0
+	scrapes  uint64
 }
 
 // summation is one scrape's pass over the series.
@@ -129,16 +137,13 @@ type summation struct {
 	lastTopic    string
 	lastExcepted bool
 
-	gauges    totalTable
-	nextParts map[partKey]float64
+	gauges totalTable
 }
 
 // begin requires mu.
 func (t *totals) begin(kafka []stat.KafkaGroup) *summation {
-	s := &summation{
-		totals: t, ownGroups: map[string]bool{}, gauges: totalTable{},
-		nextParts: make(map[partKey]float64, len(t.parts)),
-	}
+	t.scrapes++
+	s := &summation{totals: t, ownGroups: map[string]bool{}, gauges: totalTable{}}
 	for _, g := range kafka {
 		if slices.ContainsFunc(g.Topics, func(read stat.KafkaTopic) bool { return t.except.Match(read.Topic) }) {
 			s.ownGroups[g.Group] = true
@@ -168,6 +173,9 @@ func (s *summation) add(m metric, value float64, labels []string) bool {
 }
 
 func (s *summation) isExcepted(topic, group string) bool {
+	if len(s.except) == 0 {
+		return false
+	}
 	if topic == "" {
 		return s.ownGroups[group]
 	}
@@ -179,11 +187,20 @@ func (s *summation) isExcepted(topic, group string) bool {
 
 // increase returns how much a counter has grown since the last scrape, by Prometheus's rule for resets.
 func (s *summation) increase(key partKey, value float64) float64 {
-	if value == 0 || s.nextParts[key] != 0 { // a topic that is being deleted may share its name with a successor
+	if value == 0 {
 		return 0
 	}
-	s.nextParts[key] = value
-	if last := s.parts[key]; value >= last {
+	p := s.parts[key]
+	if p == nil {
+		p = new(part)
+		s.parts[key] = p
+	}
+	if p.scrape == s.scrapes { // a topic that is being deleted may share its name with a successor
+		return 0
+	}
+	last := p.value
+	*p = part{value, s.scrapes}
+	if value >= last {
 		return value - last
 	}
 	return value
@@ -191,7 +208,7 @@ func (s *summation) increase(key partKey, value float64) float64 {
 
 // end sends the totals.
 func (s *summation) end(ch chan<- prometheus.Metric) {
-	s.parts = s.nextParts
+	maps.DeleteFunc(s.parts, func(_ partKey, p *part) bool { return p.scrape != s.scrapes })
 	s.counters.send(ch)
 	s.gauges.send(ch)
 }
@@ -206,7 +223,7 @@ type recentTotals struct {
 func (r *recentTotals) except(topics access.Patterns) *totals {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := &totals{except: topics, counters: totalTable{}}
+	t := &totals{except: topics, counters: totalTable{}, parts: map[partKey]*part{}}
 	if i := slices.IndexFunc(r.list, func(t *totals) bool { return slices.Equal(t.except, topics) }); i >= 0 {
 		t = r.list[i]
 		r.list = slices.Delete(r.list, i, i+1)
