@@ -625,6 +625,7 @@ var FIND = 1e4;
 var SILENCE = 3e4;
 var RETRY = 200;
 var LATE = 250;
+var MAX_EXTENSIONS = 8;
 function every(ms, f) {
   let worker;
   let timer = 0, url = "", ended = false;
@@ -647,11 +648,14 @@ function every(ms, f) {
   };
 }
 function after(ms, expire) {
-  const due = performance.now() + ms;
-  let timer = setTimeout(() => {
-    if (performance.now() - due > LATE) timer = setTimeout(expire, BEAT);
-    else expire();
-  }, ms);
+  let [due, extensions] = [performance.now() + ms, 0];
+  const check = () => {
+    const now = performance.now();
+    if (now - due <= LATE || extensions++ === MAX_EXTENSIONS) return expire();
+    due = now + BEAT;
+    timer = setTimeout(check, BEAT);
+  };
+  let timer = setTimeout(check, ms);
   return () => clearTimeout(timer);
 }
 function soon(promise) {

@@ -6,6 +6,8 @@ export const FIND = 10000; // ms for finding a cluster's leader, and for a node 
 export const SILENCE = 30000; // ms without a word from the broker, which owes one, after which the connection is given up
 export const RETRY = 200; // ms until what the broker had no room for is sent again
 const LATE = 250; // ms by which a timer can miss its time without a blocked thread
+// A request may wait for others and need several round trips, and a handler can block the thread before each.
+const MAX_EXTENSIONS = 8;
 
 /**
  * every calls f again and again, and returns what ends that. The timers of a page that nobody looks at run once a minute, but not those of its workers.
@@ -37,16 +39,19 @@ export function every(ms, f) {
 
 /**
  * Starts the timeout for a response, and returns what stops it. A timer that is late shows that the thread was blocked,
- * and the response may be waiting to be read, so it is extended once.
+ * and the response may be waiting to be read, so it is extended, up to MAX_EXTENSIONS times.
  * @param {number} ms
  * @param {() => void} expire
  */
 export function after(ms, expire) {
-  const due = performance.now() + ms;
-  let timer = setTimeout(() => {
-    if (performance.now() - due > LATE) timer = setTimeout(expire, BEAT);
-    else expire();
-  }, ms);
+  let [due, extensions] = [performance.now() + ms, 0];
+  const check = () => {
+    const now = performance.now();
+    if (now - due <= LATE || extensions++ === MAX_EXTENSIONS) return expire();
+    due = now + BEAT;
+    timer = setTimeout(check, BEAT);
+  };
+  let timer = setTimeout(check, ms);
   return () => clearTimeout(timer);
 }
 

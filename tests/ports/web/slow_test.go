@@ -24,6 +24,11 @@ func TestHandlers_AJobThatBlocksPastTheHeartbeatTimeoutRunsOnce(t *testing.T) {
 	runBlockingJobs(t, "120", "13", "0", "0")
 }
 
+func TestTimeouts_OutlastHandlersThatBlockInARow(t *testing.T) {
+	t.Parallel()
+	runScript(t, "timeouts.mjs")
+}
+
 // The first job ends before a renewal is due, and the first two together outlast the lease.
 func TestSoakHandlers_AJobThatBlocksPastTheKeepaliveRunsOnce(t *testing.T) {
 	testsize.Soak(t)
