@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +52,9 @@ var stalledParts = []stalledPart{
 var damageEvent = regexp.MustCompile(`.*event=(replica\.(suspect|repair_started|data_set_aside|diverged)|` +
 	`storage\.(\w*quarantined|\w+_snapshot_\w+|log_covered_by_snapshot|messages_lost|journal_rounds_kept)).*`)
 
+// unfinishedWrite matches what dump says of a segment whose writeback was cut short.
+var unfinishedWrite = regexp.MustCompile(`\.mqs\t\d+\tdamage\treason="the file (is empty|ends inside a record):`)
+
 func TestPowerCut_InALeadersStallLeavesFilesThatBothVersionsOpen(t *testing.T) { runPowerCuts(t, 0, 2) }
 
 func TestSoakPowerCut_AtManyMomentsOfAStall(t *testing.T) {
@@ -72,7 +76,7 @@ func runPowerCuts(t *testing.T, first, count uint64) {
 				segments := p.segmentsToKeep()
 				p.cutDuring(work)
 				p.wantSaved(segments)
-				execute(t, nil, "", current.mortarmq, "dump", "--check", p.savedDir(0)).output(t)
+				p.wantOnlyUnfinishedWrites()
 				for _, v := range []*version{current, release} {
 					p.rejoin(v)
 					work.verify()
@@ -188,6 +192,16 @@ func (p *powerCut) wantSaved(segments []string) {
 		if _, err := os.Stat(filepath.Join(p.savedDir(0), segment)); err != nil {
 			p.t.Errorf("%s was removed ahead of the journal: %v", segment, err)
 		}
+	}
+}
+
+// wantOnlyUnfinishedWrites checks node 0's files with dump, which cannot tell whether the journal has the rest of a
+// segment. That shows when the node rejoins without a repair, and has every message.
+func (p *powerCut) wantOnlyUnfinishedWrites() {
+	r := execute(p.t, nil, "", current.mortarmq, "dump", "--check", p.savedDir(0))
+	findings := strings.Count(r.stdout, "\n")
+	if findings == 0 || len(unfinishedWrite.FindAllString(r.stdout, -1)) < findings {
+		r.output(p.t)
 	}
 }
 
