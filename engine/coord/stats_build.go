@@ -2,7 +2,6 @@ package coord
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord/metadata"
 	"github.com/mortarmq/mortarmq/engine/delivery"
@@ -24,8 +23,9 @@ type statsBuilder struct {
 	retention         *retention
 	membership        *membership
 	definitionHandler *definitionHandler
-	// scratchParts is reused from group to group.
-	scratchParts []delivery.GroupPartitionStats
+	// These are reused from group to group. omittedParts serves the queries that drop GroupStats.Parts.
+	fromLoops    delivery.GroupStats
+	omittedParts []GroupPartitionStats
 }
 
 // newStats returns statistics that have only the state of the metadata.
@@ -155,7 +155,7 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 
 // groupStats describes a group on the leader.
 func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) GroupStats {
-	gs := b.newGroupStats(g)
+	gs := b.newGroupStats(g, q)
 	gs.HandoverTimeouts, gs.Idle = h.handoverTimeoutCount, h.machine.Idle(b.nodeStatus.leaseNow)
 	gs.MembershipEpoch, gs.AssignmentEpoch = h.machine.Epochs()
 	for i, p := range h.machine.Parts() {
@@ -195,7 +195,7 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupRunner, q *Query) G
 
 // followerGroupStats describes a group from the metadata and the ledgers alone.
 func (b *statsBuilder) followerGroupStats(g *metadata.Group, q *Query) GroupStats {
-	gs := b.newGroupStats(g)
+	gs := b.newGroupStats(g, q)
 	gs.MembershipEpoch, gs.AssignmentEpoch = g.MembershipEpoch, g.AssignmentEpoch
 	for i, p := range g.Parts {
 		installed := p.Owner == p.Target
@@ -218,36 +218,46 @@ func (b *statsBuilder) followerGroupStats(g *metadata.Group, q *Query) GroupStat
 	return gs
 }
 
-func (b *statsBuilder) newGroupStats(g *metadata.Group) GroupStats {
-	return GroupStats{
+// newGroupStats returns statistics that must pass through q.trim before the next call.
+func (b *statsBuilder) newGroupStats(g *metadata.Group, q *Query) GroupStats {
+	gs := GroupStats{
 		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: b.meta.Topic(g.Topic).Name, State: "stable",
-		Settings: b.groupSettings(g), Parts: make([]GroupPartitionStats, len(g.Parts)),
+		Settings: b.groupSettings(g),
 	}
+	if q.OmitGroupParts {
+		b.omittedParts = zeroed(b.omittedParts, len(g.Parts))
+		gs.Parts = b.omittedParts
+	} else {
+		gs.Parts = make([]GroupPartitionStats, len(g.Parts))
+	}
+	return gs
 }
+
+// zeroed returns n zero values, in the memory of s if they fit.
+func zeroed[T any](s []T, n int) []T { return append(s[:0], make([]T, n)...) }
 
 // addDeliveryStats fills in what the delivery loops know of a group.
 func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
-	b.scratchParts = slices.Grow(b.scratchParts[:0], len(g.Parts))[:len(g.Parts)]
-	clear(b.scratchParts)
-	n := delivery.GroupStats{
+	n := &b.fromLoops
+	*n = delivery.GroupStats{
 		ID: g.ID, TopicID: g.TopicID, Broadcast: g.Settings.Broadcast,
 		Members: make([]delivery.MemberStats, len(g.Members)),
-		Parts:   b.scratchParts,
+		Parts:   zeroed(n.Parts, len(g.Parts)),
 	}
 	memberAt := make(map[uint64]int, len(g.Members))
 	for i, m := range g.Members {
 		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
 	if b.nodeStatus.isFollower {
-		b.loopPauser.ensurePaused().FillFollowerGroupStats(&n)
+		b.loopPauser.ensurePaused().FillFollowerGroupStats(n)
 	} else {
-		b.loopPauser.pauseAndGetControl().FillGroupStats(&n)
+		b.loopPauser.pauseAndGetControl().FillGroupStats(n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()
 	}
 	if q.Unsettled {
-		b.loopPauser.ensurePaused().AddUnfinishedRanges(&n)
+		b.loopPauser.ensurePaused().AddUnfinishedRanges(n)
 	}
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries
