@@ -159,7 +159,7 @@ func (s *nodeRig) saw(k EventKind) bool {
 // campaign makes the node a candidate with the pre-votes of the others.
 func (s *nodeRig) campaign() {
 	s.t.Helper()
-	for range 200 {
+	for range 500 { // a leader that has handed over for a full disk waits longest
 		if s.n.role == candidate {
 			return
 		}

@@ -119,6 +119,9 @@ func (n *Node) handOverIfFull() {
 	if to != nil {
 		n.handedOverForFullDisk, n.fullDiskHandoverAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
+		// Followers with an incomplete log campaign late. If this node won first, it would refuse publishes until
+		// minHandoverInterval has passed.
+		n.nextPreVoteAt += incompleteLogWaitGraceMultiple * n.cfg.grace()
 	}
 }
 

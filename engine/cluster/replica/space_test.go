@@ -124,6 +124,10 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	if s.n.role != follower {
 		t.Error("it stands for election against the node that it hands over to")
 	}
+	s.advanceTime((incompleteLogWaitGraceMultiple - 1) * DefaultLease)
+	if s.n.role != follower {
+		t.Error("it stands for election before followers with an incomplete log can")
+	}
 	s.advanceTime(3 * DefaultLease)
 	if s.n.role == follower {
 		t.Error("it never stands again although nobody leads")
