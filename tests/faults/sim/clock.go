@@ -89,7 +89,7 @@ type clockHistory struct {
 	// apartAt is when each pair of hosts was last out of contact, by the index of the third host.
 	apartAt [3]time.Duration
 	// disputes are the periods in which a clock was wrong and no two nodes with right clocks were in contact. Nothing
-	// ages then. agreedAt is the last time outside one.
+	// ages then. Each begins at agreedAt, the last time that two such nodes were in contact.
 	disputes []period
 	agreedAt time.Duration
 }
@@ -109,8 +109,9 @@ func (c *clockHistory) agedUntil(at time.Duration) time.Duration {
 // observeDispute extends the current dispute, or begins one, unless two nodes agree.
 func (c *clockHistory) observeDispute(now time.Duration, agreed bool) {
 	switch last := len(c.disputes) - 1; {
-	case agreed || !c.disturbed:
+	case agreed:
 		c.agreedAt = now
+	case !c.disturbed: // data still ages, but no node can vouch for this time if a dispute follows
 	case last >= 0 && c.disputes[last].from == c.agreedAt:
 		c.disputes[last].until = now + exchangeTime
 	default:
