@@ -14,6 +14,7 @@ import (
 type election struct {
 	preVoteID           uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
 	epoch               Epoch
+	startedAt           time.Duration
 	deadline            time.Duration
 	resendRequestsAt    time.Duration
 	promiseRequestsSent bool       // the promise to itself is durable and PREPARE was sent
@@ -28,6 +29,25 @@ type election struct {
 	// delayedPrepareAt; see Node.failedFetchPeer.
 	delayedPreparePeer NodeID
 	delayedPrepareAt   time.Duration
+}
+
+// isVoteSplit reports whether the candidate has been refused by a rival for the same epoch, and the node that could
+// decide between them has been silent since the pre-vote. That node is usually the failed leader. Waiting for it would
+// add a lease to the failover, because a candidate refuses the pre-votes of others.
+//
+// The rival's PREPARE and its refusal may arrive in either order. A candidate that has both has sent both too, so the
+// rival also learns of the split.
+func (e *election) isVoteSplit(peers []peerState) bool {
+	refusedByRival := false
+	for i := range peers {
+		switch p := &peers[i]; {
+		case p.isRival && p.respondedToCampaign:
+			refusedByRival = true
+		case p.lastHeardAt >= e.startedAt:
+			return false
+		}
+	}
+	return refusedByRival
 }
 
 // electionFailures counts a node's failed attempts to become the leader since it last led or followed.
@@ -90,7 +110,7 @@ func (n *Node) followerTick() {
 // either direction cannot drive the epoch up.
 func (n *Node) startPreVote() {
 	n.role = preCandidate
-	n.election = election{preVoteID: n.election.preVoteID + 1, deadline: n.now + 3*n.cfg.Heartbeat}
+	n.election = election{preVoteID: n.election.preVoteID + 1, startedAt: n.now, deadline: n.now + 3*n.cfg.Heartbeat}
 	for i := range n.peers {
 		n.peers[i].respondedToCampaign, n.peers[i].voteGranted = false, false
 	}
@@ -299,7 +319,7 @@ func (n *Node) campaign() {
 	// Forget the responses to the pre-vote. They are not binding and do not say where the peers' logs end, so they must
 	// not count as promises.
 	for i := range n.peers {
-		n.peers[i].respondedToCampaign, n.peers[i].voteGranted = false, false
+		n.peers[i].respondedToCampaign, n.peers[i].voteGranted, n.peers[i].isRival = false, false, false
 	}
 	n.emitEvent(EventElection, 0, 0)
 }
@@ -374,6 +394,12 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 	// one leader.
 	if m.Epoch < n.persistentState.Promised || (m.Epoch == n.persistentState.Promised && !promised) {
 		n.sendRefusal(from, m.Epoch, StaleEpoch)
+		if n.role == candidate && m.Epoch == n.election.epoch {
+			n.peer(from).isRival = true
+			if n.election.isVoteSplit(n.peers) {
+				n.abandonElection()
+			}
+		}
 		return
 	}
 	if n.leader == from && promised {
@@ -423,7 +449,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 		}
 		p.respondedToCampaign = true
 		// A higher epoch means that a later election has begun, which would depose this node anyway.
-		if n.cannotWin() || m.Epoch > n.election.epoch {
+		if n.cannotWin() || n.election.isVoteSplit(n.peers) || m.Epoch > n.election.epoch {
 			n.abandonElection()
 		}
 	case elected, leader:

@@ -127,6 +127,7 @@ type peerState struct {
 	// Used while this node campaigns.
 	respondedToCampaign, voteGranted bool
 	voteReport                       voteReport
+	isRival                          bool // it has asked for a promise of the epoch that this node campaigns for
 
 	// Used while this node leads. A session begins when the leader sends INSTALL to ask the peer to follow. It lasts
 	// until the peer disconnects or must report again where its logs end.

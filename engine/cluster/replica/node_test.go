@@ -852,7 +852,7 @@ func TestElection_SlowDisksGetALeader(t *testing.T) {
 	t.Errorf("the node is %s", s.n.Role())
 }
 
-// A candidate refuses the pre-votes of the others, so a split vote delays the next leader by the candidate's timeout.
+// A candidate refuses the pre-votes of the others, so one that gets no response delays the next leader by its timeout.
 func TestElection_FailedPreVotesDoNotProlongACandidacy(t *testing.T) {
 	s := newNodeRig(t, formed(1))
 	s.advanceTime(10 * DefaultLease) // nobody responds to the pre-votes
