@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"testing"
 	"time"
 
@@ -82,13 +81,18 @@ func (w *row) specFor(role clientapp.Role) clientapp.Spec {
 }
 
 // giveWork sends a message to each partition, and asks the administrator for a topic.
-func (w *row) giveWork() error {
-	err := errors.Join(w.busy.Send(), w.busy.Send())
-	if admin := w.apps[clientapp.Administrator]; admin != nil && err == nil {
-		w.created++
-		err = admin.Send(fmt.Sprint(w.spec.Topic, "-", w.created))
+func (w *row) giveWork() error { return errors.Join(w.sendMessages(), w.askForTopic()) }
+
+func (w *row) sendMessages() error { return errors.Join(w.busy.Send(), w.busy.Send()) }
+
+// askForTopic does nothing in a row without a running administrator.
+func (w *row) askForTopic() error {
+	admin := w.apps[clientapp.Administrator]
+	if admin == nil {
+		return nil
 	}
-	return err
+	w.created++
+	return admin.Send(fmt.Sprint(w.spec.Topic, "-", w.created))
 }
 
 // idleTopic is a topic to which only the test publishes.
@@ -243,15 +247,23 @@ func (tb *table) awaitWork(w *row, role clientapp.Role) (err error) {
 // finish gives every cell its last work, which follows any duplicate, and checks each in a subtest.
 func (tb *table) finish() {
 	for _, w := range tb.rows {
-		check(tb.t, errors.Join(w.stopSending(), w.giveWork()))
+		check(tb.t, errors.Join(w.stopSending(), w.sendMessages()))
 	}
 	tb.publishToIdle()
-	tb.each(slices.Concat(sessionRoles, otherRoles), func(w *row, role clientapp.Role) {
-		tb.t.Run(w.name+"/"+string(role), func(t *testing.T) {
-			if role == clientapp.Producer {
-				check(t, w.apps[role].Finish(tb.ctx))
-			}
-			check(t, tb.awaitWork(w, role))
-		})
+	tb.each(sessionRoles, tb.finishCell)
+	// A new process of the command line gives up if it must queue behind the handshakes of all the sessions.
+	tb.each(otherRoles, tb.finishCell)
+}
+
+func (tb *table) finishCell(w *row, role clientapp.Role) {
+	tb.t.Run(w.name+"/"+string(role), func(t *testing.T) {
+		switch role {
+		case clientapp.Producer:
+			check(t, w.apps[role].Finish(tb.ctx))
+		case clientapp.Administrator:
+			check(t, w.askForTopic())
+		default:
+		}
+		check(t, tb.awaitWork(w, role))
 	})
 }
