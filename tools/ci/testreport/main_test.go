@@ -25,7 +25,7 @@ func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
 			func TestReport(t *testing.T) { t.Attr("report", "true"); t.Log("the tally") }
 			func TestShort(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Attr("shortened", "true") }) }
 			func TestSkip(t *testing.T) { t.Skip("no disk") }
-			func TestFail(t *testing.T) { t.Error("wrong value"); t.Log("broker logs") }
+			func TestFail(t *testing.T) { t.Log("started"); t.Error("wrong\nvalue"); t.Log("broker logs") }
 			func TestExit(t *testing.T) { t.Log("last words"); os.Exit(3) }`)},
 	}); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,8 @@ func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
 		t.Error("the failures were not reported")
 	}
 	for text, want := range map[string]bool{
-		"quiet": false, "the tally": true, "wrong value": true, "last words": true, "undeclared": true,
+		"quiet": false, "the tally": true, "broker logs": true, "last words": true, "undeclared": true,
+		"    because: a_test.go:7: wrong value\n": true,
 	} {
 		if strings.Contains(out.String(), text) != want {
 			t.Errorf("printed %q: %v\n%s", text, !want, &out)
@@ -47,7 +48,7 @@ func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
 	if err != nil || len(results) != 7 || !strings.HasSuffix(results[4].Reason, "no disk") || results[6].Outcome != "fail" {
 		t.Fatalf("%#v, %v", results, err)
 	}
-	if reason := results[5].Reason; !strings.Contains(reason, "wrong value") {
+	if reason := results[5].Reason; reason != "a_test.go:7: wrong value" {
 		t.Errorf("the reason for the failure is %q", reason)
 	}
 	out.Reset()
@@ -145,21 +146,6 @@ func TestBudgets_EveryStageHasOne(t *testing.T) {
 	got, want := slices.Sorted(maps.Keys(budgets)), slices.Sorted(strings.FieldsSeq(string(stages)))
 	if !slices.Equal(got, want) {
 		t.Errorf("%s has budgets for\n%v, but the stages are\n%v", budgetPage, got, want)
-	}
-}
-
-func TestLastMessages_SkipsContinuationLines(t *testing.T) {
-	lines := []string{"    a_test.go:1: started\n", "    a_test.go:2: lost\n", "        details\n", "--- FAIL: TestA\n"}
-	if got := lastMessages(lines); got != "a_test.go:1: started | a_test.go:2: lost" {
-		t.Errorf("got %q", got)
-	}
-}
-
-func TestLastMessages_SkipsTheLogsOfPrograms(t *testing.T) {
-	lines := []string{"    a_test.go:2: lost\n", "    fixture.go:77: --- bench:\n", "    fixture.go:77: --- sub:\n",
-		"        job-1\n", "    fixture.go:97: --- g0-node0:\n", "--- FAIL: TestA\n"}
-	if got := lastMessages(lines); got != "a_test.go:2: lost" {
-		t.Errorf("got %q", got)
 	}
 }
 

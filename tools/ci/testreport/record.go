@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -15,10 +14,13 @@ import (
 // maxLineBytes is far above the size at which go test -json splits a test's output.
 const maxLineBytes = 16 << 20
 
+// maxReasonRunes limits the reason for a failure. The log has all of it.
+const maxReasonRunes = 600
+
 // An event is a line of go test -json.
 type event struct {
-	Action, Package, Test, Output, Key string
-	Elapsed                            float64
+	Action, Package, Test, Output, OutputType, Key string
+	Elapsed                                        float64
 }
 
 // A recorder holds each test's output until the test ends, and prints it unless the test passed or was skipped.
@@ -31,6 +33,7 @@ type recorder struct {
 
 type runningTest struct {
 	lines     []string
+	errors    []string // the lines that t.Error and t.Fatal wrote
 	shortened bool
 	// report is set by t.Attr("report", "true"): the test's log is printed even if it passes.
 	report bool
@@ -74,6 +77,9 @@ func (r *recorder) apply(e event) {
 		if !strings.HasPrefix(e.Output, "=== ") {
 			t.lines = append(t.lines, e.Output)
 		}
+		if strings.HasPrefix(e.OutputType, "error") {
+			t.errors = append(t.errors, e.Output)
+		}
 	case "attr":
 		t.shortened = t.shortened || e.Key == "shortened"
 		t.report = t.report || e.Key == "report"
@@ -115,25 +121,16 @@ func (r *recorder) finish(id testID, outcome string, seconds float64) {
 		res.Reason = strings.TrimSpace(t.lines[last-1])
 	}
 	if outcome == "fail" {
-		res.Reason = lastMessages(t.lines)
+		res.Reason = t.firstErrors()
+		if res.Reason != "" { // the logs of programs may have pushed it far up
+			fmt.Fprintln(r.out, "    because:", res.Reason)
+		}
 	}
 	r.results = append(r.results, res)
 }
 
-var (
-	messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
-	// logHeader begins a program's log, which fixtures print after a failure.
-	logHeader = regexp.MustCompile(`^\s+\w+\.go:\d+: --- \S+:\s*$`)
-)
-
-// lastMessages returns the starts of a test's last three log messages, which usually say why it failed. It leaves out
-// the logs of programs.
-func lastMessages(lines []string) string {
-	var starts []string
-	for _, line := range lines {
-		if messageStart.MatchString(line) && !logHeader.MatchString(line) {
-			starts = append(starts, fmt.Sprintf("%.300s", strings.TrimSpace(line)))
-		}
-	}
-	return strings.Join(starts[max(len(starts)-3, 0):], " | ")
+// firstErrors returns the beginning of what a test has reported with t.Error and t.Fatal, on one line.
+func (t *runningTest) firstErrors() string {
+	words := strings.Fields(strings.Join(t.errors, ""))
+	return fmt.Sprintf("%.*s", maxReasonRunes, strings.Join(words, " "))
 }

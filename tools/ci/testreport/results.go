@@ -31,7 +31,7 @@ type result struct {
 	Outcome   string // pass, fail or skip
 	Seconds   float64
 	Shortened bool   `json:",omitempty"` // see internal/testkit/testsize
-	Reason    string `json:",omitempty"` // of a skip, or how the log of a failure ends
+	Reason    string `json:",omitempty"` // of a skip or a failure
 }
 
 func save(path string, results []result) error {
