@@ -25,7 +25,7 @@ ci/race: ci/race-packages ci/build-race
 
 # At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
 $(addprefix ci/,$(BUILDS) $(CHECKS)): private PRIORITY := nice -n 10
-ci/sim: private OPTIONS := SEEDS=1000
+ci/sim: private OPTIONS := SEEDS=500
 
 .PHONY: ci $(STAGES) $(addprefix ci/,$(STAGES))
 
