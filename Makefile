@@ -318,7 +318,7 @@ operate: build ## test the commands, restores, deploy/, the manual's examples an
 
 upgrade soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
-upgrade: build $(APIDIFF) ## check every release's data, and the last release's programs: make upgrade [ARGS='-run Data']
+upgrade: build $(APIDIFF) ## check the data of every format level, and the last release's programs: make upgrade [ARGS='-run Data']
 	$(GOTEST) $(UNLISTED) ./tests/upgrade $(ARGS) | $(RECORD)
 
 bulk: build

@@ -126,6 +126,16 @@ func (v *version) extract(out string) error {
 	return os.Remove(archive)
 }
 
+// samples returns the releases that CI builds: the supported ones and, of the others, the last at each level.
+func samples() (list []*version) {
+	for i, release := range releases {
+		if slices.Contains(supported, release) || release == lastUnsupported || releases[i+1].level > release.level {
+			list = append(list, release)
+		}
+	}
+	return list
+}
+
 // belowNewestLevel returns the supported releases that cannot open finalized data.
 func belowNewestLevel() []*version {
 	return slices.DeleteFunc(slices.Clone(supported), func(v *version) bool { return v.level == feature.Newest })

@@ -6,12 +6,40 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// Only the release's own programs write the data, and only the working tree's read it.
-func TestOldData_OfAKilledClusterOpensWhole(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+// Only the release's own programs write the data, and only the working tree's read it. CI opens the data of each
+// format level in one of two ways, and that of the newest release in both. The soak opens every release's in both.
+func TestOldData_OfAKilledClusterOpensWhole(t *testing.T) { openKilledClusters(t, everyOtherSample(0)) }
+
+func TestOldData_OfAStoppedBrokerAndItsBackupOpenWhole(t *testing.T) {
+	openStoppedBrokersAndBackups(t, everyOtherSample(1))
+}
+
+func TestSoakOldData_OfEveryReleasesKilledClusterOpensWhole(t *testing.T) {
+	testsize.Soak(t)
+	openKilledClusters(t, releases)
+}
+
+func TestSoakOldData_OfEveryReleasesStoppedBrokerAndItsBackupOpenWhole(t *testing.T) {
+	testsize.Soak(t)
+	openStoppedBrokersAndBackups(t, releases)
+}
+
+// everyOtherSample returns half of the samples, beginning at the index first, and always the newest release.
+func everyOtherSample(first int) (list []*version) {
+	for i, release := range samples() {
+		if i%2 == first || release == newest {
+			list = append(list, release)
+		}
+	}
+	return list
+}
+
+func openKilledClusters(t *testing.T, list []*version) {
+	forReleases(t, list, func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		ds := writeDataset(d, "before")
 		formerLeader := d.leader()
@@ -33,8 +61,8 @@ func TestOldData_OfAKilledClusterOpensWhole(t *testing.T) {
 	})
 }
 
-func TestOldData_OfAStoppedBrokerAndItsBackupOpenWhole(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+func openStoppedBrokersAndBackups(t *testing.T, list []*version) {
+	forReleases(t, list, func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, fourShards, release), t.TempDir()
 		ds := writeDataset(d, "before")
 		// The first release has no such command. Its backups are copies of a data directory.

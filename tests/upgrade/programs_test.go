@@ -25,7 +25,7 @@ var clientPrograms embed.FS
 // CI runs this test alone and early, so that the other tests find the programs that they need built.
 func TestReleases_Build(t *testing.T) {
 	t.Parallel()
-	for _, release := range slices.Backward(releases) {
+	for _, release := range slices.Backward(samples()) {
 		t.Run(release.name, func(t *testing.T) {
 			release.skipIfMissing(t)
 			release.needPrograms(t)
