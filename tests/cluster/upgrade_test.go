@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/site"
 )
@@ -17,20 +18,27 @@ var nextVersion = []harness.Change{
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 
-// All nodes restart under load, one by one, with the next version of the broker: old and new ones speak the older version of the
-// peer protocol meanwhile, and what the old ones have written is read. There is no way back once a file has the newer format: the
-// old version says so, and changes nothing. From the second node on TLS between the nodes is turned on as well.
-// With -short the restarts are of the same version.
-func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
+// tests/upgrade has the same restarts from the last release to this version.
+func TestRollingRestart_TurnsOnPeerTLSUnderLoadAndLosesNothing(t *testing.T) {
 	t.Parallel()
-	next := site.Mortard()
-	if !testing.Short() {
-		var err error
-		// Most of the broker is compiled again, which takes far longer with the race detector.
-		if next, err = harness.BuildSuccessor(t.TempDir(), false, nextVersion...); err != nil {
-			t.Fatal(err)
-		}
+	restartUnderLoad(t, site.Mortard())
+}
+
+// Old and new nodes speak the older version of the peer protocol meanwhile, and the new ones read what the old ones
+// have written. There is no way back once a file has the newer format: the old version says so, and changes nothing.
+func TestSoakRollingUpgrade_ToTheNextVersionLosesNothing(t *testing.T) {
+	testsize.Soak(t) // it compiles most of the broker again
+	t.Parallel()
+	next, err := harness.BuildSuccessor(t.TempDir(), false, nextVersion...)
+	if err != nil {
+		t.Fatal(err)
 	}
+	restartUnderLoad(t, next)
+}
+
+// restartUnderLoad restarts the nodes one by one with the program next. From the second node on, it also turns on TLS
+// between the nodes.
+func restartUnderLoad(t *testing.T, next string) {
 	r := start(t, nil)
 	o := DefaultLoad
 	o.Addrs, o.Topic = r.Addrs(), "load"
