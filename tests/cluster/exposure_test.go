@@ -76,13 +76,14 @@ func statusOf(t *testing.T, web *http.Client, url, host, token string) (status i
 	return resp.StatusCode, string(text)
 }
 
-// wantProfile has go tool pprof read a heap profile from a URL or a file.
+// wantProfile has pprof read a heap profile from a URL or a file. "go tool" would ignore GOFLAGS, and so compile the
+// standard library again.
 func wantProfile(t *testing.T, source string) {
 	t.Helper()
-	pprof := exec.CommandContext(t.Context(), "go", "tool", "pprof", "-top", source)
+	pprof := exec.CommandContext(t.Context(), "go", "run", "cmd/pprof", "-top", source)
 	pprof.Env = append(os.Environ(), "PPROF_TMPDIR="+t.TempDir())
 	if out, err := pprof.CombinedOutput(); err != nil || !strings.Contains(string(out), "Type: inuse_space") {
-		t.Errorf("go tool pprof %s: %v\n%s", source, err, out)
+		t.Errorf("pprof %s: %v\n%s", source, err, out)
 	}
 }
 

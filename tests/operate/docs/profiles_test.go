@@ -32,11 +32,11 @@ func TestProfiles_CommandsGiveDumpsWithSamples(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers")
 	}
-	// Go builds these tools at their first use, which should happen once, and before any load starts.
-	for _, tool := range []string{"pprof", "trace"} {
-		if out, err := exec.CommandContext(t.Context(), "go", "tool", "-n", tool).CombinedOutput(); err != nil {
-			t.Fatalf("building %s: %v\n%s", tool, err, out)
-		}
+	// "go tool" would build these during the load. It also ignores GOFLAGS, and would compile the standard library again.
+	tools := t.TempDir()
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", tools, "cmd/pprof", "cmd/trace")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building Go's tools: %v\n%s", err, out)
 	}
 	guide := manual(t)[latencyGuide]
 	examples := func(t *testing.T) []block {
@@ -49,7 +49,8 @@ func TestProfiles_CommandsGiveDumpsWithSamples(t *testing.T) {
 			"go tool pprof -traces syscall.pprof | grep -q mortarmq/mortarmq/\n"})
 	}
 	run := func(t *testing.T, s *shell, blocks []block) {
-		s.env = append(s.env, "PPROF_TMPDIR="+s.dir)
+		replace(t, blocks, "go tool ", "$GO_TOOLS/")
+		s.env = append(s.env, "GO_TOOLS="+tools, "PPROF_TMPDIR="+s.dir)
 		s.run(t, slices.Concat([]block{{lang: "sh", code: profileLoad}}, blocks))
 	}
 	t.Run("open", func(t *testing.T) {
