@@ -7,15 +7,15 @@ TIMED := build unit-long unit-rest operate broker cluster ports bulk interop-kaf
 	faults race examples
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
-# Work that needs no clock runs at low priority, in two queues. The builds are in the order that tests need them.
-BUILDS := releases client-builds package-tools race-packages build-race lint-js
-CHECKS := lint sim-mutants sim
+# Work that needs no clock runs at low priority. The builds come first, in the order that tests need them. A second
+# queue would finish early, and leave the CPU partly idle during the later tests.
+BACKGROUND := releases client-builds package-tools race-packages build-race lint-js lint sim-mutants sim
 
-STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(CHECKS)
+STAGES := $(TIMED) $(DOWNLOADS) $(BACKGROUND)
 
 # $(call in-order,STAGES) makes each stage wait for the one before it.
 in-order = $(if $(word 2,$(1)),$(eval ci/$(word 2,$(1)): ci/$(word 1,$(1)))$(call in-order,$(wordlist 2,$(words $(1)),$(1))))
-$(foreach queue,TIMED DOWNLOADS BUILDS CHECKS,$(call in-order,$($(queue))))
+$(foreach queue,TIMED DOWNLOADS BACKGROUND,$(call in-order,$($(queue))))
 
 ci/operate ci/client-builds: ci/client-deps
 ci/bulk: ci/releases
@@ -24,7 +24,7 @@ ci/interop-go: ci/package-tools
 ci/race: ci/race-packages ci/build-race
 
 # At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
-$(addprefix ci/,$(BUILDS) $(CHECKS)): private PRIORITY := nice -n 10
+$(addprefix ci/,$(BACKGROUND)): private PRIORITY := nice -n 10
 ci/sim: private OPTIONS := SEEDS=500
 
 .PHONY: ci $(STAGES) $(addprefix ci/,$(STAGES))
