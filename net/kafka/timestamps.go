@@ -29,7 +29,9 @@ func usesAppendTime(t *port.Topic) bool {
 // and the processor then drops the following messages as late.
 func checkTimeAhead(t *port.Topic, latestMs int64, clock *wallclock.Clock) error {
 	limit := maxTimeAheadMs(t)
-	if now := clock.Confirmed().UnixMilli(); latestMs > now && latestMs-now > limit && !usesAppendTime(t) {
+	// The two times differ after a step of the host's clock that no peer can judge. Either may be the right one.
+	now := max(clock.Now().UnixMilli(), clock.Confirmed().UnixMilli())
+	if latestMs > now && latestMs-now > limit && !usesAppendTime(t) {
 		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
 			errFutureTimestamp, latestMs-now, maxTimeAheadConfig, limit)
 	}
