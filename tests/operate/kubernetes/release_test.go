@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -221,11 +222,20 @@ type login struct {
 	tls         *tls.Config
 }
 
+// login waits until the Service accepts connections. kube-proxy routes to a pod some time after Helm has seen it ready.
 func (r release) login(user string) login {
 	r.Helper()
+	host := "mortarmq." + r.namespace + ".svc"
+	r.eventually(func() error {
+		conn, err := net.DialTimeout("tcp", host+":7188", 5*time.Second)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
 	secrets, roots := r.secrets(), x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(secrets["mortarmq-tls/ca.crt"]))
-	return login{"mortarmq." + r.namespace + ".svc", secrets["mortarmq-user-"+user+"/token"], &tls.Config{RootCAs: roots}}
+	return login{host, secrets["mortarmq-user-"+user+"/token"], &tls.Config{RootCAs: roots}}
 }
 
 func (l login) dial(ctx context.Context) (*client.Client, error) {
