@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"time"
 )
 
 // hostFault is trouble on the brokers' hosts that they must ride out. Unlike a step's fault it excuses nothing, and it
@@ -43,9 +44,13 @@ func (p *Plan) addHostFaults() {
 		p.episodes = append(p.episodes, e)
 	}
 	if p.noticesAWrongClock() && d.chance(70) {
-		e := draw(drawClockShift(d, p.nodes))
-		// A restored broker has no earlier time to compare its clock with.
 		restores := func(s *step) bool { return s.fault.alone }
+		shift := drawClockShift(d, p.nodes)
+		if p.nodes == 1 && shift.by < 0 && shift.by > -time.Hour && slices.ContainsFunc(p.steps, restores) {
+			shift.by -= time.Hour // a restore counts as a forward step, which a standalone broker lets its host take back
+		}
+		e := draw(shift)
+		// A restored broker has no earlier time to compare its clock with.
 		if !slices.ContainsFunc(p.steps[e.first:e.last+1], restores) {
 			p.episodes = append(p.episodes, e)
 		}
