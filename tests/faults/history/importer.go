@@ -153,8 +153,11 @@ func (m *importRun) complete(ctx context.Context) error {
 	defer c.close()
 	for i := range m.source.partitions {
 		p := &m.source.partitions[i]
-		err := retry(ctx, "completing the import", func() error { return m.reachEnd(ctx, c, p) })
-		if err != nil {
+		if err := retry(ctx, "completing the import", func() error { return m.copyToEnd(ctx, c, p) }); err != nil {
+			return err
+		}
+		// The consumer sends nothing between its fetches. Any other request would give up its turn for a full budget.
+		if err := retry(ctx, "consuming the import", func() error { return m.consumeToEnd(ctx, c, p) }); err != nil {
 			return err
 		}
 		m.run.rec.update(func(h *check.History) { h.Import.Source = append(h.Import.Source, p.messages...) })
@@ -169,10 +172,14 @@ func (m *importRun) complete(ctx context.Context) error {
 	return nil
 }
 
-func (m *importRun) reachEnd(ctx context.Context, c *importClient, p *sourcePartition) error {
+func (m *importRun) copyToEnd(ctx context.Context, c *importClient, p *sourcePartition) error {
 	if complete, err := m.copyRest(ctx, c, p.index, 0); !complete {
 		return errors.Join(err, fmt.Errorf("partition %d lacked entries", p.index))
 	}
+	return nil
+}
+
+func (m *importRun) consumeToEnd(ctx context.Context, c *importClient, p *sourcePartition) error {
 	if err := m.consume(ctx, c, p.index); err != nil || m.read[p.index] == p.end {
 		return err
 	}
