@@ -22,8 +22,10 @@ const (
 	// steadyPause separates the bursts before the loss. steadyBursts is enough for several bases.
 	steadyPause  = 300 * time.Millisecond
 	steadyBursts = 300
-	// longestDrillDelay outlasts a takeover.
-	longestDrillDelay = 7000
+	// longestDrillDelay outlasts a takeover, and the backup's lag on a busy machine.
+	longestDrillDelay = 12000
+	// killTime is allowed between the choice of the moment and the brokers' end.
+	killTime = 2 * time.Second
 	// replayedIncrements is how many increments must follow the last base at the loss.
 	replayedIncrements = 3
 	// maxLostTime is generous, for a busy machine.
@@ -38,7 +40,14 @@ const (
 	delayedThroughLoss event = "messages delayed through the loss"
 )
 
-var replayEvents = []event{replayedMessages, replayedCommits, replayedAcks, replayedOffsets, replayedCancels}
+// lossEvents returns the events that the loss of the site must bring about.
+func (p *Plan) lossEvents() []event {
+	events := []event{replayedMessages, replayedCommits, replayedAcks, replayedOffsets, replayedCancels}
+	if !p.compacted {
+		events = append(events, delayedThroughLoss)
+	}
+	return events
+}
 
 var (
 	writerKill  = &fault{name: "kill the backup's writer", harmless: true, inject: killWriter}
@@ -204,8 +213,8 @@ func (r *run) awaitMomentOfLoss(ctx context.Context, s *step) error {
 	}
 }
 
-// readyForLoss returns an error unless the newest base was taken under the steady load, and its increments have every
-// kind of request.
+// readyForLoss returns an error unless the newest base was taken under the steady load, its increments have every kind
+// of request, and the backup has a message that is not yet due.
 func (r *run) readyForLoss(ctx context.Context, loadBegan time.Time) error {
 	state, err := r.standby.inspect(ctx)
 	switch {
@@ -220,10 +229,13 @@ func (r *run) readyForLoss(ctx context.Context, loadBegan time.Time) error {
 	case r.plan.compacted && r.site.sum(compactedMetric) == 0:
 		return errors.New("no message was compacted")
 	}
-	replayed := tally{}
-	r.rec.update(func(h *check.History) { replayed.countReplayed(h, r.rec.at(state.base), r.rec.at(state.newest)) })
-	for _, e := range replayEvents {
-		if replayed[e] == 0 {
+	expected, base, newest := tally{}, r.rec.at(state.base), r.rec.at(state.newest)
+	r.rec.update(func(h *check.History) {
+		expected.countReplayed(h, base, newest)
+		expected.countStillDelayed(h, newest, r.rec.now()+killTime)
+	})
+	for _, e := range r.plan.lossEvents() {
+		if expected[e] == 0 {
 			return fmt.Errorf("there would be no %s", e)
 		}
 	}
@@ -247,12 +259,17 @@ func (r *run) verifyReplay(ctx context.Context, loss check.Rollback) error {
 	r.count(bucketTakeovers, when(r.standby.inBucket, 1))
 	r.rec.update(func(h *check.History) {
 		r.rec.events.countReplayed(h, base, loss.From)
-		for _, m := range h.Messages {
-			kept := m.Outcome == check.Confirmed && m.Decision != check.Abort && m.Answered <= loss.From
-			r.rec.events.count(delayedThroughLoss, kept && m.Sent+m.Delay > loss.Stopped)
-		}
+		r.rec.events.countStillDelayed(h, loss.From, loss.Stopped)
 	})
 	return nil
+}
+
+// countStillDelayed counts the messages that were confirmed by the time of an increment, and are due after the loss.
+func (t tally) countStillDelayed(h *check.History, increment, loss check.Time) {
+	for _, m := range h.Messages {
+		kept := m.Outcome == check.Confirmed && m.Decision != check.Abort && m.Answered <= increment
+		t.count(delayedThroughLoss, kept && m.Sent+m.Delay > loss)
+	}
 }
 
 // countReplayed counts the requests that began after a base, and were confirmed by the time of an increment.

@@ -16,10 +16,7 @@ func TestHistory_AStandbyTakesOverALostSite(t *testing.T) {
 			t.Parallel()
 			t.Attr("report", "true")
 			plan := NewDrill(seed)
-			events := append([]event{httpSends, httpJobs, kafkaAborted}, replayEvents...)
-			if !plan.compacted {
-				events = append(events, delayedThroughLoss)
-			}
+			events := append([]event{httpSends, httpJobs, kafkaAborted}, plan.lossEvents()...)
 			if os.Getenv(bucket.Variable) != "" {
 				events = append(events, bucketTakeovers)
 			}
