@@ -108,6 +108,7 @@ func runInDevContainer(t *testing.T, uid uint32, script string) string {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can run a container")
 	}
+	mustRun(t, exec.Command("go", "mod", "download")) // the container cannot
 	spec, bundle := devContainerSpec(t, uid), t.TempDir()
 	spec.Process.Args = []string{"bash", "-e", "-o", "pipefail", "-c", "exec 2>&1; " + script}
 	check(t, os.WriteFile(filepath.Join(bundle, "config.json"), []byte(toJSON(t, spec)), 0o600))

@@ -153,12 +153,21 @@ var impure = []string{
 	"golang.org/x/sys/unix",
 }
 
-func list(t *testing.T) []pkg {
+// goList returns the output of go list, which runs with the additional environment variables env.
+func goList(t *testing.T, env []string, args ...string) []byte {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Name,Imports,Dir,GoFiles", module+"...").Output()
+	cmd := exec.Command("go", append([]string{"list"}, args...)...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), env...), t.Output()
+	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
+	return out
+}
+
+func list(t *testing.T) []pkg {
+	t.Helper()
+	out := goList(t, nil, "-json=ImportPath,Name,Imports,Dir,GoFiles", module+"...")
 	var all []pkg
 	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
 		var p pkg

@@ -1,7 +1,6 @@
 package imports
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
 )
@@ -9,10 +8,7 @@ import (
 // The check includes indirect dependencies, since gRPC and etcd have packages that use OpenTelemetry.
 func TestImports_OnlyMortarotelLinksOpenTelemetry(t *testing.T) {
 	list(t) // so that Go repeats the test after a change
-	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
-	if err != nil {
-		t.Fatalf("go list: %v", err)
-	}
+	out := goList(t, nil, "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...")
 	checked := map[string]bool{}
 	for line := range strings.Lines(string(out)) {
 		path, deps, _ := strings.Cut(line, " ")

@@ -7,8 +7,6 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -50,14 +48,9 @@ func TestPortable_LinuxOnlyCodeIsReported(t *testing.T) {
 // outside this module.
 func typeErrors(t *testing.T, system, arch string, targets ...string) (errs []error) {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap")
-	cmd.Args = append(cmd.Args, targets...)
-	cmd.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
-	cmd.Stderr = t.Output()
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("go list: %v", err)
-	}
+	env := []string{"GOOS=" + system, "GOARCH=" + arch, "CGO_ENABLED=0"}
+	args := []string{"-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap"}
+	out := goList(t, env, append(args, targets...)...)
 	positions := token.NewFileSet()
 	checked := map[string]*types.Package{"unsafe": types.Unsafe}
 	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); { // dependencies come first
