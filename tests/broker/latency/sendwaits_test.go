@@ -119,7 +119,9 @@ func TestSendWaits_GatewaysDoNotWaitToFillABatch(t *testing.T) {
 			f.AwaitFeatures()
 			s := newScenario(t, f, name, "")
 			s.createGroup(workQueue)
-			publish(t, s.root, name, 100, 4*time.Millisecond)
+			// The consumer must be waiting when a message is stored, even on a busy machine. Otherwise it has a backlog,
+			// for which a gateway rightly makes a round trip.
+			publish(t, s.root, name, 100, 50*time.Millisecond)
 			consume(s)
 			await.Until(t, "few messages wait for their batch", func() error {
 				r := measureAs(t, f, "root", "--target", "0.5ms")
