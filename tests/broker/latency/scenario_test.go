@@ -35,6 +35,8 @@ var (
 // prepareListeners prepares a broker with all listeners. It has the users root and monitor, and one for each
 // application, with grants on its own topic and the given quotas.
 func prepareListeners(t *testing.T, o site.Options, quotas map[string]any) *site.Fixture {
+	// Compiling the command can take over a minute, and some waits change their meaning after that long.
+	site.Program(t, "mortarmq")
 	digests := func(token string) []string { return []string{fmt.Sprintf("%x", sha256.Sum256([]byte(token)))} }
 	users := []map[string]any{{"name": "monitor", "token_digests": digests("monitor"), "monitor": true}}
 	for _, name := range consumers {
