@@ -324,10 +324,9 @@ upgrade: build $(APIDIFF) ## check the data of every format level, and the last 
 bulk: build
 	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
 
-# The packages in which most goroutines share state. The engine's loops meet the race detector in real
-# brokers. Those fill two cores, so more tests at once would only miss their deadlines.
-RACE_UNITS := ./client ./client/internal/link ./net/native ./net/peer ./net/kafka ./net/kafka/internal/groups \
-	./net/gateway ./internal/budget ./ring
+# The packages in which most goroutines share state. The engine's loops and the listeners meet the race detector in
+# real brokers. Those fill two cores, so more tests at once would only miss their deadlines.
+RACE_UNITS := ./client ./client/internal/link ./net/peer ./net/gateway ./internal/budget ./ring
 
 RACE_PROCESSES = $(GOTEST) $(DEFAULT_GOGC) -parallel 3 -count=1 -run $(call tests-in,race)
 
