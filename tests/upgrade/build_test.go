@@ -129,7 +129,7 @@ func (v *version) extract(out string) error {
 // samples returns the releases that CI builds: the supported ones and, of the others, the last at each level.
 func samples() (list []*version) {
 	for i, release := range releases {
-		if slices.Contains(supported, release) || release == lastUnsupported || releases[i+1].level > release.level {
+		if slices.Contains(supported, release) || releases[i+1].level > release.level {
 			list = append(list, release)
 		}
 	}

@@ -10,15 +10,29 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
-// lastUnsupported is the newest release whose nodes and brokers are refused.
-var lastUnsupported = releases[slices.Index(releases, supported[0])-1]
+var (
+	// lastUnsupported is the newest release whose nodes and brokers are refused.
+	lastUnsupported = releases[slices.Index(releases, supported[0])-1]
+	// lastUnsupportedSample is the newest such release that CI builds.
+	lastUnsupportedSample = samples()[slices.Index(samples(), supported[0])-1]
+)
+
+func TestUnsupportedPeers_AreRefusedWithAdviceThatWorks(t *testing.T) {
+	refusePeers(t, lastUnsupportedSample)
+}
+
+func TestSoakUnsupportedPeers_OfTheLastSuchReleaseAreRefused(t *testing.T) {
+	testsize.Soak(t)
+	refusePeers(t, lastUnsupported)
+}
 
 // The lower id dials, so node 1 is dialed by one old node and dials the other.
-func TestUnsupportedPeers_AreRefusedWithAdviceThatWorks(t *testing.T) {
+func refusePeers(t *testing.T, list ...*version) {
 	const upgraded, advice = 1, "upgrade every node to 0.9.0 first, or stop all nodes"
-	forReleases(t, []*version{lastUnsupported}, func(t *testing.T, release *version) {
+	forReleases(t, list, func(t *testing.T, release *version) {
 		supported[0].needPrograms(t)
 		d := release.deploy(t, threeNodes, release)
 		d.cli(release, "topics create orders --partitions 1").output(t)
@@ -88,12 +102,21 @@ func TestRollingUpgrade_FromTheFirstFeatureLevelLosesNothingUnderLoad(t *testing
 	})
 }
 
-// A standalone broker of 0.7.0 or 0.8.0 speaks the client protocol of 0.9.0, so no client can tell that it is older.
 func TestUnsupportedBrokers_AreRefusedWithAdvice(t *testing.T) {
+	refuseBrokers(t, releases[0], lastUnsupportedSample)
+}
+
+func TestSoakUnsupportedBrokers_OfTheLastSuchReleaseAreRefused(t *testing.T) {
+	testsize.Soak(t)
+	refuseBrokers(t, lastUnsupported)
+}
+
+// A standalone broker of 0.7.0 or 0.8.0 speaks the client protocol of 0.9.0, so no client can tell that it is older.
+func refuseBrokers(t *testing.T, list ...*version) {
 	const advice = "older than 0.9.0: upgrade the brokers first"
-	forReleases(t, []*version{releases[0], lastUnsupported}, func(t *testing.T, release *version) {
+	forReleases(t, list, func(t *testing.T, release *version) {
 		top := standalone
-		if release == lastUnsupported {
+		if release != releases[0] {
 			top = threeNodes
 		}
 		d := release.deploy(t, top, release)
