@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testkit/await"
 	"github.com/mortarmq/mortarmq/internal/testkit/clientapp"
+	"github.com/mortarmq/mortarmq/internal/testkit/testsize"
 )
 
 // fault is a way in which the leader is lost.
@@ -20,11 +21,11 @@ type fault struct {
 	inject  func(r *rig)
 }
 
-var faults = []fault{
-	{name: "killed", inject: (*rig).killLeader},
-	{name: "frozen", silent: true, inject: (*rig).freezeLeader},
-	{name: "packets-dropped-with-TLS", silent: true, usesTLS: true, inject: (*rig).dropLeadersPackets},
-}
+var (
+	killed         = fault{name: "killed", inject: (*rig).killLeader}
+	frozen         = fault{name: "frozen", silent: true, inject: (*rig).freezeLeader}
+	packetsDropped = fault{name: "packets-dropped-with-TLS", silent: true, usesTLS: true, inject: (*rig).dropLeadersPackets}
+)
 
 func (r *rig) killLeader() {
 	r.Kill(r.leader)
@@ -42,12 +43,21 @@ func (r *rig) dropLeadersPackets() {
 	r.peers.Isolate(r.leader, true)
 }
 
-// The test needs no clock to tell a client that hears of the election from one that searches after a timeout. A search
+func TestFailover_EveryClientResumesInOrderWithNothingLostOrStoredTwice(t *testing.T) {
+	failOver(t, killed, packetsDropped)
+}
+
+func TestSoakFailover_EveryClientLeavesAFrozenLeader(t *testing.T) {
+	testsize.Soak(t)
+	failOver(t, frozen)
+}
+
+// failOver needs no clock to tell a client that hears of the election from one that searches after a timeout. A search
 // needs a new connection, and the other nodes get none until every client has left the silent leader.
 //
 // A client that is replacing its watcher at that moment would fail. The tests of this package therefore run one at a
 // time: this process carries every connection, and must not delay a response to WATCH by seconds.
-func TestFailover_EveryClientResumesInOrderWithNothingLostOrStoredTwice(t *testing.T) {
+func failOver(t *testing.T, faults ...fault) {
 	kit := buildKit(t)
 	for _, f := range faults {
 		t.Run(f.name, func(t *testing.T) {

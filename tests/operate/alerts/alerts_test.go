@@ -190,7 +190,7 @@ func errorOf(problems []string) error {
 const machineAlerts = "MortarMQ(PublishLatency|Slow(Commits|Follower)|Disk(Stalls|Stopped|SpaceLow)|CPUThrottled|" +
 	"LoopStalled|RoundTripTooLong|ClockSkew)"
 
-func TestInteropAlerts_IgnoreARollingRestart(t *testing.T) {
+func TestSoakAlerts_IgnoreARollingRestart(t *testing.T) {
 	t.Parallel()
 	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, RocketMQ: true})
 	f.AwaitFeatures()

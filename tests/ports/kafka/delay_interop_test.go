@@ -132,7 +132,7 @@ func (l *delayLedger) runFranzGo(ctx, stop context.Context, c *kgo.Client, key s
 	_ = c.Flush(ctx) // the callbacks report the errors
 }
 
-func TestInteropDelay_EveryClientAndCodecThroughLeaderKills(t *testing.T) {
+func TestSoakDelay_EveryClientAndCodecThroughLeaderKills(t *testing.T) {
 	t.Parallel()
 	ctx := longContext(t)
 	java, err := jvm.Compile(ctx, "testdata/DelayedJobs.java")

@@ -349,7 +349,7 @@ func (c *oneCluster) restoreThird(l *ledger, backup string) {
 	l.awaitNew(count, append(readers, "stopped"))
 }
 
-func TestInteropHome_FranzGoSurvivesEveryFailure(t *testing.T) {
+func TestSoakHome_FranzGoSurvivesEveryFailure(t *testing.T) {
 	t.Parallel()
 	survive(t, func(c *oneCluster, l *ledger, bootstrap string) func() {
 		c.refuseTransaction(bootstrap)

@@ -60,15 +60,17 @@ func (p *pipeline) launcher(app jvm.Program, args ...string) func() (kill func()
 // withBothProtocols runs an application's test with each transaction protocol. The application connects to addrs.
 func withBothProtocols(t *testing.T, test func(t *testing.T, p *pipeline, addrs string)) {
 	for _, protocol := range []txnProtocol{originalProtocol, protocolV2} {
-		t.Run(string(protocol), func(t *testing.T) {
-			t.Parallel()
-			p := newPipeline(t)
-			p.cluster.AwaitFeatures()
-			relay := startRelay(t, p.cluster.KafkaAddrs(), protocol)
-			test(t, p, relay.addrs)
-			relay.checkProtocol()
-		})
+		t.Run(string(protocol), func(t *testing.T) { withProtocol(t, protocol, test) })
 	}
+}
+
+func withProtocol(t *testing.T, protocol txnProtocol, test func(t *testing.T, p *pipeline, addrs string)) {
+	t.Parallel()
+	p := newPipeline(t)
+	p.cluster.AwaitFeatures()
+	relay := startRelay(t, p.cluster.KafkaAddrs(), protocol)
+	test(t, p, relay.addrs)
+	relay.checkProtocol()
 }
 
 // awaitPurge waits until the start of a partition of the topic has moved.
@@ -98,8 +100,11 @@ func (p *pipeline) awaitCompaction(topic string) {
 }
 
 func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
-	t.Parallel()
-	withBothProtocols(t, countThroughKills)
+	withProtocol(t, protocolV2, countThroughKills)
+}
+
+func TestSoakStreams_CountsExactlyOnceWithTheOriginalProtocol(t *testing.T) {
+	withProtocol(t, originalProtocol, countThroughKills)
 }
 
 // The counts are in memory, so the second process restores them from the changelog, which is compacted by then. It also

@@ -34,7 +34,7 @@ var (
 )
 
 // The source of the import is a restored MortarMQ, whose epochs are far above those of the new cluster.
-func TestInteropMoves_EveryClientKeepsRunning(t *testing.T) {
+func TestSoakMoves_FromARestoredBroker(t *testing.T) {
 	t.Parallel()
 	source := startBroker(t, nil)
 	source.move()
