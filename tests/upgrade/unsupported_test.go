@@ -3,6 +3,7 @@ package upgrade
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -50,6 +51,9 @@ func refusePeers(t *testing.T, list ...*version) {
 		d.restart(upgraded, current)
 		// A healthy node reports a peer that is too old as well.
 		d.Stop(0)
+		if release.level < supported[0].level { // it cannot open the upgraded data
+			check(t, os.RemoveAll(d.Nodes[0].DataDir))
+		}
 		d.launch(0, release)
 		d.awaitRefusal(upgraded, 0, advice)
 		d.restart(0, current)
