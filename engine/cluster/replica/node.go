@@ -84,7 +84,8 @@ type Node struct {
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
 	lacksMetadata bool
 	// Until yieldToCandidatesUntil, this node lets other candidates go first, and says so when it votes for them. The
-	// time is set after a failed fetch, and when this node campaigns with an incomplete log.
+	// time is set after a failed fetch, when this node campaigns with an incomplete log, and when it resigns because it
+	// cannot take writes.
 	yieldToCandidatesUntil time.Duration
 	// A leader that resigns to end an outage stays out of elections until outOfElectionsUntil.
 	outOfElectionsUntil time.Duration

@@ -209,3 +209,13 @@ func (s *nodeRig) follow(epoch Epoch) {
 		s.t.Fatalf("the node follows %d in epoch %d", l, e)
 	}
 }
+
+// wantYieldingVote checks that the node grants a pre-vote, and tells the candidate not to wait for its own campaign.
+func (s *nodeRig) wantYieldingVote(candidate NodeID) {
+	s.t.Helper()
+	s.clear()
+	s.recv(candidate, Message{Kind: KindPreVote, Epoch: s.n.persistentState.Promised + 1, Session: 1})
+	if m := s.only(KindPreVoteAck).Message; !m.Granted || m.Reason != NoVote {
+		s.t.Errorf("granted is %v with reason %v, so a candidate with an incomplete log cannot win", m.Granted, m.Reason)
+	}
+}

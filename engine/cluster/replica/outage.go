@@ -171,6 +171,7 @@ func (w *outageWatch) resignIfOthersCouldServe(n *Node) bool {
 	n.becomeFollower()
 	n.broadcastResign()
 	n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil+yieldGraceMultiple*n.cfg.grace())
+	n.yieldToCandidatesUntil = n.nextPreVoteAt
 	return true
 }
 

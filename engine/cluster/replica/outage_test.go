@@ -84,6 +84,9 @@ func (c outageCase) run(t *testing.T) {
 		t.Errorf("it resigned after %v", took)
 	case c.want != 0 && (!s.saw(c.want) || took < maxOutage || took > maxOutage+2*DefaultLease):
 		t.Errorf("after %v it is %s, and has reported %+v", took, s.n.Role(), outputs[Event](s))
+	case c.want != 0:
+		s.advanceTime(abstainGraceMultiple * DefaultLease)
+		s.wantYieldingVote(2)
 	}
 }
 

@@ -119,9 +119,10 @@ func (n *Node) handOverIfFull() {
 	if to != nil {
 		n.handedOverForFullDisk, n.fullDiskHandoverAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
-		// Followers with an incomplete log campaign late. If this node won first, it would refuse publishes until
-		// minHandoverInterval has passed.
+		// Followers with an incomplete log campaign late, and only if no voter says that it would campaign instead. If
+		// this node won, it would refuse publishes until minHandoverInterval has passed.
 		n.nextPreVoteAt += incompleteLogWaitGraceMultiple * n.cfg.grace()
+		n.yieldToCandidatesUntil = n.nextPreVoteAt
 	}
 }
 

@@ -128,6 +128,7 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	if s.n.role != follower {
 		t.Error("it stands for election before followers with an incomplete log can")
 	}
+	s.wantYieldingVote(3)
 	s.advanceTime(3 * DefaultLease)
 	if s.n.role == follower {
 		t.Error("it never stands again although nobody leads")
